@@ -19,7 +19,7 @@ from zraft.wire import codec, names, sockets
 from zraft.wire.sockets import Socket
 
 misled: dict[NodeId, NodeId] = {}
-"""For each node at whose address another one has ever answered this process: that other one."""
+"""For each node whose address has ever led this process to another node: that other node."""
 SENT_BACK_S = 10.0
 """How long `sent_back_by` remembers a refusal."""
 _sent_back: WeakKeyDictionary[Socket, tuple[int | None, str, float]] = WeakKeyDictionary()
@@ -57,7 +57,10 @@ def failures() -> list[str]:
 
 
 def was_sent_back(socket: Socket) -> bool:
-    """Return whether a connection to a peer has reached another node. Only such a node sends anything on it."""
+    """Return whether a connection to a peer has reached the wrong node, and read that node's refusals.
+
+    Connections between peers carry messages in one direction only, so anything that comes back is a refusal.
+    """
     count = 0
     while count < sockets.MESSAGES_MAX and sockets.waits(socket):
         cluster_id = codec.cluster_of(sockets.receive(socket))
@@ -76,7 +79,7 @@ def sent_back_by(socket: Socket) -> int | None:
 
 
 def renew_peer(socket: Socket) -> None:
-    """Do what `names.renew` does for a connection to a peer; make it again if it has reached another node."""
+    """Keep a connection to a peer up to date, as `names.renew` does; reconnect if it has reached the wrong node."""
     if was_sent_back(socket):
         names.connect_again(socket)
     else:
@@ -86,8 +89,8 @@ def renew_peer(socket: Socket) -> None:
 def boot_id_towards(peer: NodeId, boot_id: int) -> int:
     """Return the boot id that a process uses on its connections to `peer`.
 
-    The name of a connection contains the boot id, and a new connection takes the place of an old one of the same name.
-    With one boot id for all peers, a connection for n2 that reaches n3 would silence the one that is meant for n3.
-    Older nodes leave no other room in the name.
+    The routing id of a connection contains the boot id, and a new connection replaces an old one with the same routing
+    id. With one boot id for all peers, a connection for n2 that reaches n3 would displace the one that is meant for n3.
+    The format that older nodes expect has no other place for the peer's name.
     """
     return boot_id ^ zlib.crc32(peer.encode())

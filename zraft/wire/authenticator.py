@@ -1,7 +1,8 @@
 """Decides who may connect to the encrypted ports of a process: the handler of ZAP (ZeroMQ RFC 27).
 
 libzmq asks once for each connection, when the other end has proved that it has the secret half of a key. The process
-answers in its event loop. So no thread can end and leave the ports open, and while the loop stands, nobody gets in.
+answers in its event loop. So there is no thread whose death could leave the ports open, and while the loop is blocked,
+no new connection is accepted.
 """
 
 import itertools
@@ -18,8 +19,10 @@ from zraft.wire.handshakes import ACCEPTED, UNDECIDED, UNKNOWN
 from zraft.wire.sockets import Socket, SocketFactory
 from zraft.wire.waiting import readable
 
-CLIENT, EVENTS = "client", "events"
-"""The ports that clients may use with keys of their own. All others are for the secret alone."""
+CLIENT = "client"
+"""The port for requests. Clients may use it with keys of their own."""
+EVENTS = "events"
+"""The port for events, which clients may use too. All other ports accept only the cluster's secret."""
 SELF_TEST_S = 20.0
 _ENDPOINT = "inproc://zeromq.zap.01"
 _QUESTIONS_PER_TURN = 64
@@ -48,11 +51,12 @@ class Authenticator:
         """Until this is set, the keys of clients cannot be checked."""
         self._numbers = itertools.count(1)
         self._stranger = new_pair()
+        """The unknown key with which `test` connects."""
         self.socket = factory.open(zmq.ROUTER, _ENDPOINT, {zmq.SNDHWM: 0, zmq.RCVHWM: 0})
         self.socket.bind(_ENDPOINT)
 
     def answer(self) -> None:
-        """Answer a limited number of questions."""
+        """Answer the waiting ZAP requests, up to a limit for each turn of the event loop."""
         for _ in range(_QUESTIONS_PER_TURN):
             if not sockets.waits(self.socket):
                 return
@@ -86,6 +90,7 @@ class Authenticator:
             )
 
     def _answer_until(self, outcomes: Socket) -> int | None:
+        """Answer ZAP requests until the monitor `outcomes` has an event; return that, or None after `SELF_TEST_S`."""
         until = monotonic() + SELF_TEST_S
         while not sockets.waits(outcomes) and readable([self.socket, outcomes], max(0.0, until - monotonic())):
             self.answer()
@@ -106,8 +111,8 @@ class Authenticator:
 
 
 def user_of(frame: zmq.Frame) -> str | None:
-    """Return what the authenticator has said of the connection of a frame; None if it was not asked.
+    """Return the user id that the authenticator gave the connection of a frame; None if it was not asked.
 
-    It is a number that no other connection has, a blank, and the public key unless that is the secret.
+    The id consists of a number that no other connection has, a blank, and the public key unless that is the secret's.
     """
     return sockets.property_of(frame, "User-Id")

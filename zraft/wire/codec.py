@@ -159,6 +159,7 @@ class Codec:
         """Valid headers, without their checksums. A sender always uses the same ones."""
 
     def _head(self, code: int, boot_id: int) -> tuple[bytes, bytes, int]:
+        """Return the item of `_heads` for one kind of message."""
         version = VERSION
         cluster = self.cluster_id
         tail = self._source
@@ -238,12 +239,13 @@ class Codec:
         return Received(header.source, header.boot_id, message, batch, header.generation)
 
     def _read_header(self, prefix: bytes, tail: bytes) -> _Header:
-        is_marked = prefix.startswith(_MAGIC + bytes([VERSION_WITH_GENERATION])) and len(tail) > _GENERATION.size
-        source = tail[_GENERATION.size :] if is_marked else tail
+        """Check and decode a header, given as its parts before and after the CRC."""
+        has_generation = prefix.startswith(_MAGIC + bytes([VERSION_WITH_GENERATION])) and len(tail) > _GENERATION.size
+        source = tail[_GENERATION.size :] if has_generation else tail
         if len(prefix) != _PREFIX.size or not 1 <= len(source) <= SOURCE_BYTES_MAX:
             raise ProtocolError(f"invalid header: {len(prefix)} bytes, and {len(source)} bytes of source")
         magic, version, kind, cluster, boot_id = _PREFIX.unpack(prefix)
-        if magic != _MAGIC or not (version == VERSION or (is_marked and kind in PEER_KINDS)):
+        if magic != _MAGIC or not (version == VERSION or (has_generation and kind in PEER_KINDS)):
             raise ProtocolError(
                 f"magic {magic!r}, version {version}: the sender is not zraft, or is another version of it"
             )
@@ -254,5 +256,5 @@ class Codec:
             name = source.decode()
         except UnicodeDecodeError as error:
             raise ProtocolError(f"source is not UTF-8: {error}") from error
-        generation = Generation(*_GENERATION.unpack_from(tail)) if is_marked else ORIGINAL
+        generation = Generation(*_GENERATION.unpack_from(tail)) if has_generation else ORIGINAL
         return _Header(name, boot_id, kind, zlib.crc32(tail, zlib.crc32(prefix)), generation)

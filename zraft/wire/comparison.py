@@ -6,8 +6,10 @@ import msgspec
 
 from zraft.raft.types import Index, NodeId, Term
 
-ANSWERS, STATE = "answers", "state"
-"""What is compared: the answers of a machine to one log entry, or its whole state after one."""
+ANSWERS = "answers"
+"""What is compared: the answers of a machine to one log entry."""
+STATE = "state"
+"""What is compared: the whole state of a machine after one log entry."""
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -17,9 +19,9 @@ class Difference(msgspec.Struct, frozen=True):
     seen_in: str
     """`ANSWERS` or `STATE`."""
     after: Index
-    """The last entry at which that was equal, as far as is known; 0 if it was never compared before."""
+    """The last entry at which the nodes are known to have agreed; 0 if they were never compared before."""
     at: Index
-    """The entry at which it differs."""
+    """The entry at which they differ."""
     groups: tuple[tuple[NodeId, ...], ...]
     """The nodes that were compared, in groups that agree; the largest first."""
     majority: tuple[NodeId, ...]
@@ -59,9 +61,9 @@ class DigestOrder(msgspec.Struct, frozen=True, array_like=True):
     """
 
     within_ms: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
-    """How long the leader waits for them."""
+    """How long the leader waits for the digests."""
     machines: tuple[str, ...] = ()
-    """Empty for all."""
+    """The machines to digest; empty for all."""
 
 
 class Digests(msgspec.Struct, frozen=True, array_like=True):
@@ -86,7 +88,7 @@ class Finding(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Inquiry(msgspec.Struct, frozen=True, array_like=True):
-    """The leader asks a node for a `Report`, and tells it what has come of earlier ones."""
+    """The leader asks a node for a `Report`, and tells it the findings from earlier reports."""
 
     term: Term
     compared: Index

@@ -13,7 +13,7 @@ WATCH = "Watch"
 
 
 class Histogram(msgspec.Struct, frozen=True):
-    """How often something took how long."""
+    """A histogram of durations."""
 
     limits_s: list[float] = []
     """Upper limits of the ranges in seconds, in rising order. Each limit belongs to its range."""
@@ -47,8 +47,9 @@ class ProcessUse(msgspec.Struct, frozen=True):
     """When it started, in milliseconds since 1970."""
     processor_s: float = 0.0
     resident_bytes: int = 0
-    """This and the next one are 0 on a system that does not tell."""
+    """Resident memory; 0 on a system that does not report it."""
     virtual_bytes: int = 0
+    """Virtual memory; 0 on a system that does not report it."""
     open_files: int = 0
     open_files_max: int = 0
 
@@ -82,7 +83,7 @@ class Counters(msgspec.Struct, frozen=True):
     The reason is ``invalid``, ``unsent``, or ``fault`` if a test caused it.
     """
     scripts: dict[str, dict[str, int]] = {}
-    """Runs of scripts by event and outcome: ``done``, ``failed``, ``killed`` or ``skipped``.
+    """Runs of hooks by event and outcome: ``done``, ``failed``, ``killed`` or ``skipped``.
 
     ``started`` counts their starts.
     """

@@ -31,7 +31,7 @@ class Decoded(NamedTuple):
 
     @property
     def happened_ms(self) -> int:
-        """When the event happened. What a script does while its node is down or frozen is published later."""
+        """When the event happened. What a hook does while its node is down or frozen is published later."""
         return happened_ms(self.event, self.body)
 
 
@@ -85,10 +85,10 @@ def decoded_in_order(events: Iterable[Event]) -> list[tuple[Event, Body | None]]
 
 
 def is_output(body: object) -> bool:
-    """Return whether a body is a line of a script's output."""
+    """Return whether a body is a line of a hook's output."""
     return isinstance(body, HookEvent) and body.state == HookState.OUTPUT
 
 
 def is_recorded(event: Event) -> bool:
-    """Return whether the event belongs in the event file. The output of scripts does not, because the log has it."""
+    """Return whether the event belongs in the event file. The output of hooks does not, because the log has it."""
     return event.kind in RECORDED and not is_output(body_of(event))

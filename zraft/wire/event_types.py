@@ -1,8 +1,8 @@
 """One struct for each kind of event. It is the typed form of `Event.data`, which we call the event's *body*.
 
-A field with a default is left out of the data while it has that value. So a key that an older node does not send needs
-a default, and a key that is always sent must never get its default from a writer. Fields that name a value of an enum
-are plain strings, because a later version may send other values.
+A field with a default is left out of the data while it has that value. A key that an older node does not send needs a
+default. If such a key must always be sent, writers must never use its default value. Fields that name a value of an
+enum are plain strings, because a later version may send other values.
 
 ``zraft/docs/reference/events.md`` has the same keys in a table. `zraft.wire.event_reading` decodes events.
 """
@@ -62,26 +62,26 @@ class HookState(StrEnum):
     STARTED = auto()
     OUTPUT = auto()
     ENDED = auto()
-    """The script has exited without a request from zraft, and no process of it is left."""
+    """The hook has exited without a request from zraft, and no process of it is left."""
     KILLED = auto()
-    """zraft has ended the script, or has lost track of it."""
+    """zraft has ended the hook, or has lost track of it."""
     SKIPPED = auto()
     """A newer order has replaced the run before it started."""
     FAILED = auto()
-    """The script could not be started."""
+    """The hook could not be started."""
 
 
 class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A run of a script has started, printed a line, or ended."""
+    """A run of a hook has started, printed a line, or ended."""
 
     hook: str
     """The program that is run."""
     seq: int
     """The number of the run within its node's process."""
     event: str
-    """The script's key under ``hooks``, such as ``leader``."""
+    """The hook's key under ``hooks``, such as ``leader``."""
     term: Term
-    """The term for which the script runs."""
+    """The term for which the hook runs."""
     state: str
     """A `HookState`."""
     line: str | None = None
@@ -89,21 +89,21 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     stream: str | None = None
     """Where that line comes from: ``stdout``, ``stderr``, or ``guard`` for a remark by zraft."""
     exit_code: int | None = None
-    """The script's exit code; None if a signal ended it. With the state ``output``, other processes are left."""
+    """The hook's exit code; None if a signal ended it. With the state ``output``, other processes still run."""
     signal: int | None = None
-    """The number of the signal that ended the script."""
+    """The number of the signal that ended the hook."""
     reason: str | None = None
-    """Why the run ended or was skipped; with the state ``failed``, why the script could not be started."""
+    """Why the run ended or was skipped; with the state ``failed``, why the hook could not be started."""
     duration_ms: int | None = None
-    """How long the script itself ran."""
+    """How long the hook itself ran."""
     at_ms: int | None = None
     """When this happened, in milliseconds since 1970. A frozen node publishes it later."""
     links: str = ""
     """The snapshot of `zraft.system.links` that the run follows."""
     is_bundled: bool = False
-    """Whether the script is an unchanged sample of zraft."""
+    """Whether the hook is an unchanged sample of zraft."""
     output: str = ""
-    """The last line of a script that did not exit with 0."""
+    """The last line of a hook that did not exit with 0."""
     owed: list[dict[str, Any]] | None = None
     """The node's pending cleanups, each a `Debt`. An empty list settles them all, while None says nothing."""
     to_repair: str = ""
@@ -133,7 +133,7 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     target_answered: bool = False
     """At the end of that hook: whether its target answered while it ran."""
     not_powered_off: str = ""
-    """At the start of the leader hook: a former holder whose host the power-off hook has failed to turn off."""
+    """At the start of the leader hook: a former lease holder whose host the power-off hook has failed to turn off."""
 
     @property
     def is_over(self) -> bool:
@@ -142,7 +142,7 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_user_output(self) -> bool:
-        """Whether this is a line that a script of the user has printed."""
+        """Whether this is a line that one of the user's hooks has printed."""
         # With a signal, the line only says that the shell around a command has ended before the command.
         return self.state == HookState.OUTPUT and not self.is_bundled and self.signal is None
 
@@ -168,13 +168,13 @@ class JobEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     what: str
     """A `JobChange`."""
     reason: str | None = None
-    """Of a stop: the reason that the operator gave, which may be empty."""
+    """For a stop, the reason that the operator gave, which may be empty."""
     ends_term: bool | None = None
-    """Of a stop: whether the leader gives up its term for it."""
+    """For a stop, whether the leader gives up its term for it."""
     stopped_ms: int | None = None
-    """Of a start: when the job was stopped, in milliseconds since 1970. None from a node of 0.17."""
+    """For a start, when the job was stopped, in milliseconds since 1970. None from a node of 0.17."""
     stop_reason: str | None = None
-    """Of a start: the `reason` of that stop."""
+    """For a start, the `reason` of the stop that it ends."""
 
 
 class VoteEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -191,7 +191,7 @@ class VoteEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     reason: str | None = None
     """Why the vote was refused."""
     transfer: bool | None = None
-    """Of a request for real votes: whether the leader has asked this node to take over."""
+    """For a request for real votes, whether the leader has asked this node to take over."""
 
 
 class CandidacyEvent(msgspec.Struct, frozen=True, kw_only=True):
@@ -381,7 +381,7 @@ KIND_OF: Mapping[type, str] = {struct: kind for kind, struct in TYPES.items()}
 
 
 def data_of(body: Body) -> dict[str, Any]:
-    """Return the `Event.data` for a body. A status goes without its log entries."""
+    """Return the `Event.data` for a body. The log entries of a status are left out."""
     data: dict[str, Any] = msgspec.to_builtins(body)
     if isinstance(body, Status):
         del data["log"]

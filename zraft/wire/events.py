@@ -48,8 +48,9 @@ class Event(msgspec.Struct, frozen=True):
     wall_ms: int
     """Milliseconds since 1970 by the node's own clock; only for information."""
     term: int
+    """The node's term at that time."""
     role: str | None
-    """The node's term and role at that time."""
+    """The node's role at that time."""
     kind: str
     data: dict[str, Any]
 
@@ -60,7 +61,7 @@ class Event(msgspec.Struct, frozen=True):
 
 
 class EarlierLine(msgspec.Struct, frozen=True, array_like=True):
-    """A line that the script of a hook `event` has printed."""
+    """A line that a hook has printed; `event` is its key under ``hooks``."""
 
     at_ms: int
     event: str
@@ -68,7 +69,7 @@ class EarlierLine(msgspec.Struct, frozen=True, array_like=True):
 
 
 class EarlierOutput(msgspec.Struct, frozen=True):
-    """The last lines that the user's scripts have printed before the node's process started, oldest first.
+    """The last lines that the user's hooks have printed before the node's process started, oldest first.
 
     Nodes up to 0.17 answer with an empty page of events, which reads as the defaults.
     """
@@ -152,7 +153,10 @@ class Publisher:
         """Term and role of the next event; the replica keeps them up to date."""
         self.role: str | None = None
         self._recent: deque[Callable[[], Event]] = deque(maxlen=RECENT_MAX)
-        """The newest events of all other kinds, oldest first."""
+        """The newest events that are not periodic, oldest first.
+
+        Each is kept as a function, so that its data is built only if a subscriber asks for it.
+        """
         self._hooks: deque[Callable[[], Event]] = deque(maxlen=RECENT_MAX)
         """The newest `hook` events once more, so that the entries of a busy store do not displace the job's output."""
         self._newest: dict[str, Callable[[], Event]] = {}
@@ -160,7 +164,7 @@ class Publisher:
 
     def publish(self, body: Body, *, nulls: Iterable[str] = ()) -> None:
         """Create the next event and emit it. Its data also has the keys of `nulls`, with the value None."""
-        is_output = isinstance(body, HookEvent) and body.state == HookState.OUTPUT  # The log has that.
+        is_output = isinstance(body, HookEvent) and body.state == HookState.OUTPUT  # The node's log file has it.
         self._publish(KIND_OF[type(body)], lambda: data_of(body) | dict.fromkeys(nulls), may_record=not is_output)
 
     def publish_made(self, struct: type[Made], make: Callable[[], Made]) -> None:

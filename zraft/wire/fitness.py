@@ -1,27 +1,28 @@
-"""The one rule for which node may run the leader script. Elections, transfers, script lease and verdict share it.
+"""The one rule for which node may run the job. Elections, transfers, the script lease and the health status share it.
 
 Each node reports its `Condition`, and `rank_of` ranks it. The first row that applies counts:
 
 =====================================================  ===========  ==================================
-condition                                              rank         starts the leader script
+condition                                              rank         starts the job
 =====================================================  ===========  ==================================
 priority 0, or drained                                 ``NEVER``    no
 the host cannot hold its floating IPs                  ``BARRED``   no
-check or role script fails, and the check is required  ``BARRED``   no
+check or role hook fails, and the check is required    ``BARRED``   no
 check fails, and the node declines to lead             ``BARRED``   no
 check or `leader_changed` fails, or the node declines  ``UNFIT``    if no node has a higher rank
 the preflight check finds that the job cannot start    ``UNFIT``    if no node has a higher rank
-`follower` script fails                                ``UNCLEAN``  if no node has a higher rank
+`follower` hook fails                                  ``UNCLEAN``  if no node has a higher rank
 otherwise                                              ``FIT``      yes
 =====================================================  ===========  ==================================
 
-A check that has not passed since the node's start counts as failing. Failed role scripts do not count while the node
-has the leader script. ``UNCLEAN`` is above ``UNFIT`` because some follower scripts fail whenever there is nothing to
-stop, as ``pkill`` does. Such a standby must still take over from a leader whose check fails.
+The *check* is the health check, and the *role hooks* are `follower` and `leader_changed`. A check that has not passed
+since the node's start counts as failing. Failed role hooks do not count while the node runs the job. ``UNCLEAN`` is
+above ``UNFIT`` because some follower hooks fail whenever there is nothing to stop, as ``pkill`` does. Such a standby
+must still take over from a leader whose check fails.
 
-A node with a leader script goes before one without, if its rank is above ``BARRED``. So does a node with floating IPs.
+A node with a job is preferred to one without, if its rank is above ``BARRED``. So is a node with floating IPs.
 
-The core sees none of these reasons, only the `Standing` that `standing_of` makes of them.
+The Raft core sees none of these reasons, only the `Standing` that `standing_of` derives from them.
 """
 
 from functools import partial
@@ -42,66 +43,67 @@ BY_COMMAND = "transferred by command"
 
 
 class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """The facts about one node that decide whether it may run the leader script."""
+    """The facts about one node that decide whether it may run the job."""
 
     priority: int = 1
     """The configured priority."""
     is_drained: bool = False
     declines: bool = False
-    """Whether the node accepts no transfer: its leader script has just failed, its state differs, or it stops."""
+    """Whether the node accepts no transfer: its job has just failed, its state has diverged, or it is stopping."""
     is_unchecked: bool = False
     """Whether the first run of the health check has not ended yet."""
     check_failure: str = ""
     """How the health check fails, such as ``exit code 1``; empty if it passes, or if there is no check."""
     is_check_required: bool = False
     is_starting: bool = False
-    """Whether the leader script is within the start period of the health check."""
+    """Whether the job is within the start period of the health check."""
     is_unproven: bool = False
-    """Whether the health check has not passed since the start of the leader script."""
+    """Whether the health check has not passed since the job started."""
     check_failed_term: int = 0
-    """The term of the node's newest leader script, if the check failed under it. Other nodes are tried first."""
+    """The term of the node's newest run of the job, if the check failed during it. Other nodes are tried first."""
     follower_failure: str = ""
+    """How the newest finished run of the follower hook has failed; empty if it has not."""
     leader_changed_failure: str = ""
-    """How the newest finished run of each of these scripts has failed; empty if it has not."""
+    """The same for the `leader_changed` hook."""
     is_cleanup_stuck: bool = False
-    """Whether the follower script has failed repeatedly to undo a run, or a new release keeps it from trying."""
+    """Whether the follower hook has failed repeatedly to undo a run, or a new release keeps it from trying."""
     is_pending: bool = False
-    """Whether a role script has not finished, or the check has not passed since. A failback waits for that."""
+    """Whether a role hook has not finished, or the check has not passed since. A failback waits for that."""
     is_holder: bool = False
-    """Whether the node has started the leader script, and not given it up."""
+    """Whether the node has started the job, and not given it up."""
     has_script: bool = False
-    """Whether the node has a leader script other than the bundled one."""
+    """Whether the node has a leader hook other than the bundled one."""
     probation: str = ""
-    """What has lost the node the leader script, and not recovered: ``script``, ``check`` or ``disk``; else empty.
+    """What made the node lose the job, and has not recovered: ``script``, ``check`` or ``disk``; else empty.
 
     Such a node gets no failback. It also reports `is_pending`, for a leader of version 0.13.
     """
     is_backing_off: bool = False
-    """Whether the node declines only for the pause after a failed leader script, which a transfer to it ends."""
+    """Whether the node declines only because of the backoff after a failed job. A transfer to it ends that."""
     link_failure: str = ""
     """Why the host cannot hold its floating IPs, such as ``eth1 is down``. It also reports `is_pending`, as above."""
     is_check_only_one: bool = False
     """Whether the health check passes on one host at a time."""
     has_addresses: bool | None = None
-    """Whether the leader script holds floating IPs; None without a script, and from a version up to 0.14."""
+    """Whether the job holds floating IPs; None without a job, and from a version up to 0.14."""
     is_cleaning: bool = False
-    """Whether the follower or stop script runs, or waits to run."""
+    """Whether the follower or stop hook runs, or waits to run."""
     runs: RunSummary | None = None
     """The newest run in the cluster that the node knows of."""
     failed_term: int = 0
-    """The term in which the node has lost the leader script, while it is on probation for that."""
+    """The term in which the node lost the job, while it is on probation for that."""
     job_failure: str = ""
-    """Why the host could not start the leader script; empty while that runs. It also reports `is_pending`, as above."""
+    """Why the host could not start the job; empty while the job runs. It also reports `is_pending`, as above."""
     cleanup: str = ""
-    """A `zraft.wire.jobstop.Cleanup`; empty without a follower script of the user, and from a version up to 0.16."""
+    """A `zraft.wire.jobstop.Cleanup`; empty if the user has set no follower hook, and from a version up to 0.16."""
     owes_cleanup: bool = False
-    """Whether no cleanup has undone a run of the leader script that the node has given up; False up to 0.17."""
+    """Whether a cleanup is pending for a run of the job that the node has given up; False up to 0.17."""
     to_repair: str = ""
     """The file, or else the directory, in which such a cleanup has failed. It may be in an earlier release."""
     lacks_cleanup: bool | None = None
-    """Whether the leader script is a start script without a follower script; None without a script, and up to 0.17."""
+    """Whether the leader hook starts a service that no follower hook stops; None without a job, and up to 0.17."""
     has_unfinished_run: bool = False
-    """Whether processes are left of a leader script that the node has given up; False up to 0.17."""
+    """Whether processes are left of a job that the node has given up; False up to 0.17."""
     has_power_off: bool = False
     """Whether the node has a power-off hook. A node that reports none is never powered off."""
 
@@ -139,7 +141,7 @@ def standing_of(node: Condition) -> Standing:
         is_undecided=node.is_unchecked,
         is_pending=node.is_pending,
         failed_term=max(node.check_failed_term, node.failed_term),
-        # So that transfers work where the follower script fails on all nodes.
+        # So that transfers work where the follower hook fails on all nodes.
         floor=Rank.UNCLEAN if node.follower_failure else Rank.FIT,
     )
 
@@ -153,6 +155,7 @@ def condition_in(report: Report) -> Condition:
 
 
 def _judge(own: Condition, report: Report) -> Standing:
+    """Return the standing of another node from its report, as judged by a node in the condition `own`."""
     node = condition_in(report)
     if node.has_script and node.has_addresses is None:  # An older node does not tell, so it counts as an equal.
         node = msgspec.structs.replace(node, has_addresses=own.has_addresses)
@@ -162,11 +165,16 @@ def _judge(own: Condition, report: Report) -> Standing:
 def with_condition(
     policy: Policy, own: Condition, drained: tuple[NodeId, ...] = (), *, differs: bool = False
 ) -> Policy:
-    """Return `policy` for a node in the condition `own`. `differs` says that the node declines for its state."""
+    """Return `policy` for a node in the condition `own`.
+
+    `differs` says that the node declines because its state has diverged.
+    """
     if own.declines:
         why = DIFFERS if differs else RELUCTANT
+    elif own.is_drained:
+        why = "drained"
     else:
-        why = "drained" if own.is_drained else "health check fails" if own.check_failure else why_not_fit(own)
+        why = "health check fails" if own.check_failure else why_not_fit(own)
     return msgspec.structs.replace(
         policy,
         standing=standing_of(own),
@@ -178,29 +186,32 @@ def with_condition(
 
 
 def lack_of(node: Condition) -> str:
-    """Return what a node lacks if a better equipped node goes before it."""
+    """Return what a node lacks if a better equipped node is preferred to it."""
     return "it has no floating IP" if node.has_script else NO_JOB
 
 
 def fault_of(node: Condition, *, is_terse: bool = False) -> str:
-    """Return which link, checks and role scripts fail on a node, as text; empty if none does.
+    """Return which link, checks and role hooks fail on a node, as text; empty if none does.
 
     With `is_terse`, the text does not begin with "its".
     """
     faults = [f"it cannot hold its floating IP: {node.link_failure}"] if node.link_failure else []
     faults += [f"it cannot start the job: {node.job_failure}"] if node.job_failure else []
-    of_parts = ["health check has not passed yet"] if node.is_unchecked else []
-    of_parts += [f"health check fails: {node.check_failure}"] if node.check_failure else []
+    hook_faults = ["health check has not passed yet"] if node.is_unchecked else []
+    hook_faults += [f"health check fails: {node.check_failure}"] if node.check_failure else []
     if not node.is_holder:
         scripts = {"follower": node.follower_failure, "leader_changed": node.leader_changed_failure}
-        of_parts += [f"{event} script has failed ({how})" for event, how in scripts.items() if how]
-    for fault in of_parts:
+        hook_faults += [f"{event} script has failed ({how})" for event, how in scripts.items() if how]
+    for fault in hook_faults:
         faults.append(fault if is_terse and not faults else f"its {fault}")
     return ", and ".join(faults)
 
 
 def trouble_of(node: Condition, *, is_terse: bool = False) -> str:
-    """Return the faults that need attention: none of a tie-breaker or drained node, nor `only_one` on a standby."""
+    """Return the faults that need attention.
+
+    Those of a tie-breaker or a drained node do not. Neither does a failing `only_one` check on a standby.
+    """
     if node.is_check_only_one and not node.is_holder:
         node = msgspec.structs.replace(node, is_unchecked=False, check_failure="")
     return fault_of(node, is_terse=is_terse) if rank_of(node) > Rank.NEVER else ""
@@ -217,7 +228,7 @@ def repair_warning(path: str) -> str:
 
 
 def why_no_failback(node: Condition) -> str:
-    """Return what a failback to a node on probation waits for, as text; empty if the node is on none."""
+    """Return what a failback to a node on probation waits for, as text; empty if it is not on probation."""
     return {
         "script": "its leader script has failed, and nothing shows a repair",
         "check": "its health check has failed under the leader script, and not recovered by itself",

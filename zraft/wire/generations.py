@@ -1,7 +1,8 @@
 """Generations of a cluster, as nodes store, send and report them. `zraft.replica.membership.generations` has the rules.
 
 Each ``zraft cluster recover`` begins a *generation*. The nodes of one generation are a *side*. All sides have the same
-cluster id and secret, but their logs have diverged and must never mix.
+cluster id and secret, but their logs have diverged and must never mix. A side *serves* while it has a leader. A node
+that *stays out* takes no part in its cluster, because another side has served.
 """
 
 from collections.abc import Iterable
@@ -56,7 +57,10 @@ class Mark(msgspec.Struct, frozen=True):
 
     @property
     def is_superseded(self) -> bool:
-        """Whether this node's data can only be kept by another recovery, even if its side has a quorum."""
+        """Whether another side has replaced this one, so that only another recovery can keep this node's data.
+
+        That holds even if its own side has a quorum.
+        """
         return bool(self.stays_out_for) or self.rival > self.generation
 
     def recovered(self, generation: Generation, members: Iterable[MemberHost]) -> "Mark":

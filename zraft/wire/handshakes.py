@@ -22,8 +22,12 @@ _REFUSED = int(zmq.EVENT_HANDSHAKE_FAILED_AUTH)
 _SUCCEEDED = int(zmq.EVENT_HANDSHAKE_SUCCEEDED)
 FAILURES = _CLOSED | _MISMATCH | _REFUSED
 """The events of a socket that `Handshakes.failed` takes."""
-ACCEPTED, UNKNOWN, UNDECIDED = 200, 400, 500
-"""The answers of an authenticator (ZeroMQ RFC 27): a node without a majority cannot tell whether a key is unknown."""
+ACCEPTED = 200
+"""The status with which an authenticator accepts a key (ZeroMQ RFC 27)."""
+UNKNOWN = 400
+"""The status for a key that is refused."""
+UNDECIDED = 500
+"""The status from a node without a quorum, which cannot tell whether a key is unknown."""
 RENEW_S = 0.05
 """How often to call `Handshakes.renew` while something waits for the connection."""
 PAUSE_MAX_S = 0.8
@@ -31,9 +35,9 @@ PAUSE_MAX_S = 0.8
 REFUSED_S = 0.7
 """A refusal counts once it has lasted so long. A node may have learned of a new key a moment later than the others."""
 NOTED_S = 0.15
-"""It is worth a note after so long. A follower needs a round trip to check a key that it does not know."""
+"""A failure goes into `troubles` once it has lasted so long. A follower needs a round trip to check a new key."""
 FORGOTTEN_S = 2.0
-"""A failure that is not repeated for so long says nothing of the present."""
+"""A failure that has not recurred for so long is forgotten."""
 
 NEEDS_KEY = "is encrypted, and needs a key"
 NOT_ENCRYPTED = "is not encrypted, but this configuration has a key"
@@ -55,7 +59,7 @@ def failures() -> list[str]:
 
 
 class Handshakes:
-    """The failed handshakes of one connecting socket, whose `keyring` is None in plain text."""
+    """Tracks the failed handshakes of one connecting socket. `keyring` is None if the socket is not encrypted."""
 
     def __init__(self, socket: Socket, endpoint: str, keyring: Keyring | None) -> None:
         self._socket = socket
@@ -65,12 +69,17 @@ class Handshakes:
         """The key of the cluster that is being tried."""
         self._is_right_server = False
         """Whether the other end has that key."""
-        self._attempts = self._closed = 0
-        """How often this has connected again, and how often the other end has closed without a reason."""
+        self._attempts = 0
+        """How often the socket has reconnected."""
+        self._unexplained_closes = 0
+        """How often the other end has closed the connection without a reason."""
         self._due_at = inf
+        """When to reconnect next."""
         self._failed_at = -inf
-        self._why, self._confirmed_at = "", -inf
-        """The newest reason, and when it was seen last."""
+        self._why = ""
+        """The newest reason for a failure."""
+        self._confirmed_at = -inf
+        """When that reason was last seen."""
         self._since: dict[str, float] = {}
         """When each reason was seen first."""
         self._probe: _Probe | None = None
@@ -89,7 +98,7 @@ class Handshakes:
 
     @property
     def refusal(self) -> str:
-        """The same, if it has lasted, and waiting will not help."""
+        """The `trouble`, if it has lasted for `REFUSED_S` and waiting will not help; else empty."""
         why = self.trouble
         return why if why not in ("", NO_MAJORITY) and self._confirmed_at >= self._since[why] + REFUSED_S else ""
 
@@ -106,7 +115,8 @@ class Handshakes:
         """Note that there is a connection."""
         self._is_pending = False
         self._forget()
-        self._due_at, self._failed_at = inf, -inf
+        self._due_at = inf
+        self._failed_at = -inf
 
     def failed(self, event: int, value: int) -> None:
         """Note one of the `FAILURES`."""
@@ -115,7 +125,7 @@ class Handshakes:
             self._forget()
         now = self._failed_at = monotonic()
         if event == _CLOSED and self.keyring is None:
-            self._confirmed_at = now  # An encrypted port often closes so, before it is seen to be encrypted.
+            self._confirmed_at = now  # An encrypted port often just closes, before the mismatch is reported.
             return  # libzmq tries again.
         self._is_right_server = event == _REFUSED
         if why := self._reason(event, value):
@@ -135,7 +145,8 @@ class Handshakes:
         """Connect again if that is due, with the next key of the cluster if need be; return whether it was."""
         if monotonic() < self._due_at:
             return False
-        self._due_at, self._attempts = inf, min(self._attempts + 1, 10)
+        self._due_at = inf
+        self._attempts = min(self._attempts + 1, 10)
         if self.keyring is not None:
             self._take_next_keys(self.keyring)
         names.reconnect(self._socket)
@@ -150,24 +161,31 @@ class Handshakes:
     def _forget(self) -> None:
         self.close()
         self._attempts = 0
-        self._closed = 0
+        self._unexplained_closes = 0
         self._why = ""
         self._since = {}
         troubles.pop(self._endpoint, None)
 
     def _reason(self, event: int, value: int) -> str:
+        """Return why a handshake has failed; empty if that is not known yet.
+
+        If the other end has closed without a reason for each key of the cluster, a `_Probe` finds out why.
+        """
         if event == _REFUSED:
             return UNKNOWN_KEY if value == UNKNOWN else NO_MAJORITY
         if event == _MISMATCH:
             is_of_mechanism = value == zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH
-            return "" if not is_of_mechanism else NEEDS_KEY if self.keyring is None else NOT_ENCRYPTED
+            if not is_of_mechanism:
+                return ""
+            return NEEDS_KEY if self.keyring is None else NOT_ENCRYPTED
         assert self.keyring is not None, "it has no reason in plain text"
-        self._closed += 1
-        if self._probe is None and min(self._closed - 1, self._attempts) >= len(self.keyring.servers):
+        self._unexplained_closes += 1
+        if self._probe is None and min(self._unexplained_closes - 1, self._attempts) >= len(self.keyring.servers):
             self._probe = _Probe(self._socket)
         return "" if self._probe is None else self._probe.finding()
 
     def _take_next_keys(self, keyring: Keyring) -> None:
+        """Set the keys for the next attempt. Try the next key of the cluster, unless the current one was right."""
         keyring.read_again()
         servers = keyring.servers
         at = servers.index(self._server) + (not self._is_right_server) if self._server in servers else 0

@@ -1,7 +1,7 @@
 """The stop of the job: its log entries, its replicated state, and what a leader reports of it.
 
-The entries are of the kind SCRIPT_LEASE, and need feature level 9. Step 8 in `zraft.hooks.deciding.guarantee` says why
-no `leader` script runs once a stop is proved.
+The entries are of the kind SCRIPT_LEASE, and need feature level 9. A stop is *proved* once a leader knows that the job
+has ended everywhere. Step 8 in `zraft.hooks.deciding.guarantee` says why no leader hook runs after that.
 """
 
 from enum import StrEnum, auto
@@ -21,7 +21,7 @@ class Stop(msgspec.Struct, frozen=True, array_like=True, tag="stop"):
     """Milliseconds since 1970 by the leader's clock; only for people."""
     reason: str = ""
     has_cleanup: bool = False
-    """Whether the leader knew of a follower script of the user. A later leader may reach no node that has one."""
+    """Whether the leader knew of a follower hook set by the user. A later leader may reach no node that has one."""
 
 
 class StopProved(msgspec.Struct, frozen=True, array_like=True, tag="stopped"):
@@ -44,7 +44,7 @@ class StandingStop(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Cleanup(StrEnum):
-    """Whether the user's follower script has undone what the leader script has done on a node."""
+    """Whether the user's follower hook has undone what the leader hook has done on a node."""
 
     DONE = auto()
     OWED = auto()
@@ -57,21 +57,21 @@ class Awaits(StrEnum):
     LEADER = auto()
     """An established leader of a later term than the last lease."""
     LEASE = auto()
-    """A notice, or the end of the lease's time."""
+    """A `scriptlease.Notice` that the lease has ended, or its expiry."""
     NOTICE = auto()
     """A notice, because the lease is unbounded."""
     CLEANUP = auto()
-    """The end of a follower script."""
+    """The end of a follower hook."""
     REPAIR = auto()
-    """A successful run of a follower script that has failed."""
+    """A successful run of a follower hook that has failed."""
     REPORT = auto()
-    """The word of the last holder, which does not answer, on its follower script."""
+    """A report on the follower hook from the last lease holder, which is unreachable."""
     COMMIT = auto()
     """Only the entry `StopProved`."""
 
 
 class StopView(msgspec.Struct, frozen=True):
-    """The stop as one node knows it. Only a leader knows more than `Awaits.LEADER` of a stop that is not proved."""
+    """The stop as one node knows it. Until the stop is proved, all nodes but the leader report `Awaits.LEADER`."""
 
     number: int
     at_ms: int

@@ -33,9 +33,12 @@ ROUND_TRIP_MAX_S = 0.5
 FIRST_ANSWER_MAX_S = 5 * ROUND_TRIP_MAX_S
 """The handshakes of TCP and ZeroMQ, and then the first request, take up to five round trips."""
 ABSENT_S = 2.0
-"""Nodes without a connection for so long no longer speak against another cluster at the remaining endpoints."""
+"""After so long without a connection, `check_cluster` no longer expects a node to be of the original cluster."""
 _LONG_BYTES = 2_048
-"""More than the handshake of ZeroMQ and the pings of a node before 0.13, which go on while a node hangs."""
+"""More traffic than this means that a long message is in transit.
+
+It exceeds the handshake of ZeroMQ, and the pings of a node before 0.13, which go on even while the node hangs.
+"""
 
 
 class Traffic(NamedTuple):
@@ -70,8 +73,9 @@ class ConnectionWatch:
         """Since when it is known that there is no connection; None if there is one."""
         self._has_broken = False
         self._descriptor: int | None = None
-        """Of the present TCP connection; it belongs to ZeroMQ."""
+        """The file descriptor of the current TCP connection; it belongs to ZeroMQ."""
         self._before = Traffic()
+        """The traffic at the last call of `is_transferring`."""
         self._was_sending = False
         on_tcp = zmq.EVENT_CONNECTED | handshakes.FAILURES if sockets.is_tcp(endpoint) else 0
         self.monitor = sockets.monitor(socket, zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | on_tcp)
@@ -116,7 +120,8 @@ class ConnectionWatch:
 
     def _broken(self) -> None:
         if self.absent_since is None:  # A failed handshake loses nothing.
-            self._has_broken, self.absent_since = True, monotonic()
+            self.absent_since = monotonic()
+            self._has_broken = True
 
     def until_silent_s(self) -> float:
         """Return in how many seconds the connection counts as silent if nothing more arrives; 0 if it does now."""
@@ -139,7 +144,7 @@ class ConnectionWatch:
         return receives or sends or has_just_finished
 
     def delay_replacement(self, delays: bool) -> None:
-        """Give the present connection the long limit of `sockets.ON_TCP`, or that of its socket again."""
+        """With `delays`, give the current connection the long timeout of `sockets.ON_TCP`; else restore its own."""
         from zraft.system.traffic import set_user_timeout  # noqa: PLC0415 - as in `traffic`
 
         if self._descriptor is not None:
@@ -220,16 +225,17 @@ class Channel(ConnectionWatch):
         self._unanswered = 0
         """The number of unanswered requests on this connection.
 
-        Their refusals are awaited before it is replaced, or their outcome would be unknown.
+        A connection to the wrong node is replaced only after their refusals, since their outcome would otherwise be
+        unknown.
         """
         self._is_moving = False
         """Whether a connection is being replaced. ZeroMQ would still accept requests for the old one, and lose them."""
         self._queued: list[list[bytes]] | None = [] if queues else None
         """The requests that wait for the first connection. The socket drops them when it connects again."""
         self.cluster_id = self.boot_id = 0
-        """Those of the last reply."""
+        """The cluster id and the boot id in the last reply."""
         self.mistake: ProtocolError | None = None
-        """The fault of the last message: `Misdirected`, `OtherCluster`, `OlderGeneration`, or that it was no reply."""
+        """What was wrong with the last message: `Misdirected`, `OtherCluster`, `OlderGeneration`, or an invalid one."""
         try:
             # A message that waits in the socket needs a connection, at least one that is being made.
             names.connect(self.socket, endpoint, names.ANSWER_S if queues else names.FIRST_WAIT_S)
@@ -238,7 +244,7 @@ class Channel(ConnectionWatch):
             raise
 
     def send(self, request: Request, batch: bytes | None = None) -> int | None:
-        """Send a request and return its id, a new one in place of 0; return None if there is no connection."""
+        """Send a request and return its id; return None if there is no connection. An id of 0 is replaced."""
         if self._is_moving and not self._has_moved():
             return None
         if not request.id:
@@ -252,7 +258,7 @@ class Channel(ConnectionWatch):
             if self._queued is None or not self.failures.is_failing:  # Otherwise it waits for the next attempt.
                 return None
         if self.failures.is_failing and self._queued is None:
-            self.read_reports()  # That is over.
+            self.read_reports()  # The send has succeeded, so the handshakes no longer fail.
         if self._queued is not None:
             self._queued.append(frames)
         self._unanswered += 1
@@ -272,10 +278,11 @@ class Channel(ConnectionWatch):
         self._queued = None
 
     def _has_moved(self) -> bool:
+        """Return whether the connection that replaces a wrong one is ready."""
         names.renew(self.socket)
         self.renew()
-        # Asking makes the socket drop its old connection. A send alone does that only every millisecond, and
-        # would use it.
+        # `is_connected` makes the socket drop its old connection. A send alone does that only every millisecond, so
+        # it could still use the old one.
         self._is_moving = self.absent_since is not None or not sockets.is_connected(self.socket)
         return not self._is_moving
 
@@ -314,7 +321,9 @@ class Channel(ConnectionWatch):
         except ProtocolError as error:
             self.mistake = error
             return None
-        source, self.boot_id, reply = received.source, received.boot_id, received.message
+        source = received.source
+        self.boot_id = received.boot_id
+        reply = received.message
         self.cluster_id = codec.cluster_id
         self.mistake = None
         if own.cluster_id not in (0, codec.cluster_id):
@@ -331,7 +340,9 @@ class Channel(ConnectionWatch):
         self.read_reports()  # Those of earlier connections must not clear the mistake later.
         self.mistake = mistake
         if self._unanswered <= 0 and names.connect_again(self.socket):
-            self._is_moving, self._unanswered, self.absent_since = True, 0, monotonic()
+            self.absent_since = monotonic()
+            self._is_moving = True
+            self._unanswered = 0
         return Reply(reply.id, Outcome.REFUSED, message=str(mistake)) if reply.outcome == Outcome.REFUSED else None
 
     def replies(self) -> Iterator[Reply]:
@@ -382,10 +393,10 @@ def _wait_for_handshakes(watches: Collection[ConnectionWatch]) -> None:
 
 
 def check_cluster(channels: Collection[Channel], *, waits: bool = False) -> None:
-    """Raise `ClusterReplaced` if some channels lead to another cluster, and the rest has led nowhere for `ABSENT_S`.
+    """Raise `ClusterReplaced` if some channels lead to another cluster, and the rest are unconnected for `ABSENT_S`.
 
-    With `waits`, wait for that time if nothing else is missing. It also raises like `check_keys`. Nodes that are found
-    by a name may merely have moved; only a lookup tells.
+    With `waits`, wait for that time if all other conditions hold. It also raises like `check_keys`. Nodes that are
+    found by a DNS name do not count, because they may merely have moved; only a lookup tells.
     """
     if waits:
         _wait_for_handshakes(channels)

@@ -1,4 +1,7 @@
-"""The messages by which a member at a new address asks for its move; see `zraft.replica.membership.moves`."""
+"""The messages with which a member at a new address asks the leader to record that address.
+
+`zraft.replica.membership.moves` has the rules.
+"""
 
 import msgspec
 
@@ -6,27 +9,27 @@ from zraft.raft.types import Endpoints, EntryId, Index, Term
 
 
 class AddressClaim(msgspec.Struct, frozen=True, array_like=True):
-    """Says where the sender is."""
+    """Tells another node the sender's current address."""
 
     term: Term
     endpoints: Endpoints
     disk_id: str
     last: EntryId | None = None
-    """The end of its log, if that log has it at this address."""
+    """The sender's last log entry, if its log already lists it at this address."""
     former: tuple[Endpoints, ...] = ()
-    """From where its log has moved it."""
+    """The sender's earlier addresses, according to its log."""
     proof: Index = 0
-    """From the leader's last `AddressAnswer`. It shows that the leader reaches this address."""
+    """The number from the leader's last `AddressAnswer`. It shows that the leader reaches this address."""
 
 
 class AddressAnswer(msgspec.Struct, frozen=True, array_like=True):
-    """Is sent to the claimed address."""
+    """The answer to an `AddressClaim`, which is sent to the claimed address."""
 
     term: Term
     proof: Index
     """A number for the next `AddressClaim`; 0 from a node that does not lead."""
     refusal: str = ""
-    """Why the member is not moved, with the fix; empty while the move is on its way."""
+    """Why the member is not moved, with the fix; empty while the move is in progress."""
 
 
 def may_be_clone(message: object) -> bool:

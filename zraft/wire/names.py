@@ -41,20 +41,22 @@ MISTAKEN_S = 0.5
 """How long a connection to the wrong node is kept: time for a look-up, and a limit to the rate of attempts."""
 _SHORTCUT_AGAIN_S = 0.25
 """Time between two attempts at a shortcut at which no process listens."""
-_HEAD_START_S, _LAST_PROBE_S = 0.1, 1.0
-"""Of a host with several addresses: how long one is tried before the next is too, and how long the last one is."""
+_HEAD_START_S = 0.1
+"""If a host has several addresses: how long one is tried before the next attempt starts in parallel."""
+_LAST_PROBE_S = 1.0
+"""How long the last of them is tried."""
 _NAMED = re.compile(r"tcp://(?P<host>[^\[\]]*[^\[\]0-9.:][^\[\]]*):(?P<port>[0-9]+)")
 """An endpoint with a host name. Addresses consist of digits and dots, or stand in brackets."""
 
 
 class Finder(Protocol):
-    """Asks who answers at the addresses of a name, and tells `place`."""
+    """Finds out which node answers at each address of a DNS name, and reports that to `place`."""
 
     def look(self) -> object:
-        """Go on asking for some seconds; return at once."""
+        """Keep searching in the background for some seconds; return at once."""
 
     def recent(self) -> object:
-        """Wait until `place` has been told how things are at present."""
+        """Wait until `place` has been called with current results."""
 
 
 class _Host:
@@ -111,13 +113,13 @@ class _Host:
 
 
 class _Member(_Host):
-    """A node among the addresses of a name."""
+    """A node that is found among the addresses of a DNS name. Its `name` is ``ID@NAME``."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self.is_new = False
         self.found_by: Finder | None = None
-        """The last one that has said where it is."""
+        """The last finder that has located it."""
 
     @property
     def complaint(self) -> str:
@@ -137,7 +139,7 @@ def _host(name: str) -> _Host:
 
 
 def _wait_for(is_true: Callable[[], bool], within_s: float) -> None:
-    """Wait until the end of a look-up makes something true."""
+    """Wait until `is_true` holds, for at most `within_s`. It is checked after each look-up."""
     until = monotonic() + within_s
     ended = threading.Event()
     _waiting.add(ended)
@@ -149,6 +151,7 @@ def _wait_for(is_true: Callable[[], bool], within_s: float) -> None:
 
 
 def _preferring(preferred: Collection[str], addresses: Iterable[str]) -> tuple[str, ...]:
+    """Return `addresses` with the `preferred` ones first, and otherwise in the same order."""
     return tuple(sorted(addresses, key=lambda address: address not in preferred))
 
 
@@ -193,7 +196,7 @@ class _Connection:
         self.renew_at = 0.0
         """When to check the connection next."""
         self.addresses: tuple[str, ...] = ()
-        """Those of the host at the last check. If they change, the next one is due at once."""
+        """The host's addresses at the last check. If they change, the next check is due at once."""
 
 
 _running: dict[_Host, object] = {}
@@ -203,7 +206,7 @@ No lock guards this: a fork would copy it locked, and greenlets need other locks
 """
 os.register_at_fork(after_in_child=_running.clear)  # Their threads stay with the parent.
 _waiting: set[threading.Event] = set()
-"""Set at the end of each look-up."""
+"""The events of the threads in `_wait_for`. All are set at the end of each look-up."""
 _hosts: dict[str, _Host] = {}
 finders: dict[str, Finder] = {}
 """For each DNS name, the last `Finder` that has found a node.
@@ -263,7 +266,7 @@ def endpoint_of(node: str, name: str, port: int) -> str:
 
 
 def is_member(endpoint: str) -> bool:
-    """Return whether an endpoint is one of `endpoint_of`."""
+    """Return whether an endpoint has the form that `endpoint_of` returns."""
     return "@" in (host_name(endpoint) or "")
 
 
@@ -308,7 +311,7 @@ def wait_for_most(endpoints: Collection[str]) -> None:
     _wait_for(lambda: is_over() or are_most_known(), SLOW_ANSWER_S)
     _wait_for(is_over, LAST_ANSWERS_S)
     for host in hosts:
-        host.was_awaited = not isinstance(host, _Member)  # One without an address is merely down.
+        host.was_awaited = not isinstance(host, _Member)  # A member without an address is merely down.
 
 
 def failures() -> list[str]:
@@ -377,6 +380,7 @@ def _follow_file(socket: "zmq.Socket[bytes]") -> None:
 
 
 def _try_shortcut(socket: "zmq.Socket[bytes]") -> None:
+    """Move a socket to its shortcut if an attempt is due, and a process listens there now."""
     shortcut, due_at = _awaiting_shortcut[socket]
     if monotonic() < due_at:
         return
@@ -402,7 +406,7 @@ def connect_again(socket: "zmq.Socket[bytes]") -> bool:
         host.addresses = _preferring({*host.addresses} - {*wrong}, host.addresses)
         host.look_up(connection.port)
     _mistaken.setdefault(socket, monotonic() + MISTAKEN_S)
-    renew(socket)  # The time of an earlier call may be over.
+    renew(socket)  # The delay from an earlier call may have passed.
     return socket not in _mistaken
 
 
@@ -433,7 +437,8 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
     before = connection.endpoint
     if before and host.addresses == connection.addresses and monotonic() < connection.renew_at:
         return
-    connection.renew_at, connection.addresses = monotonic() + AGAIN_S, host.addresses
+    connection.renew_at = monotonic() + AGAIN_S
+    connection.addresses = host.addresses
     is_connected = before is not None and int(socket.get(zmq.EVENTS)) & int(zmq.POLLOUT)
     if not is_connected:
         host.look_up(connection.port)
@@ -451,7 +456,7 @@ def reconnect(socket: "zmq.Socket[bytes]") -> None:
 def _move(socket: "zmq.Socket[bytes]", endpoint: str | None) -> None:
     """End the connection of a socket, if it has one, and connect it to an endpoint with an address, if there is one."""
     connection = _connections.get(socket)
-    if before := socket.get_string(zmq.LAST_ENDPOINT) if connection is None else connection.endpoint:
+    if before := (socket.get_string(zmq.LAST_ENDPOINT) if connection is None else connection.endpoint):
         if socket.get(zmq.TYPE) == zmq.SUB:
             # A poll makes it read the first frame ahead. libzmq would drop the others, miss them, and
             # abort the process.

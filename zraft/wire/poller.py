@@ -4,7 +4,7 @@
 But a ZeroMQ socket has a descriptor that becomes readable when its state may have changed (option ZMQ_FD). So `Poller`
 waits for descriptors alone, and asks only the sockets whose descriptor has become readable.
 
-There is a trap: each call on a socket, sending included, may take in the news of which its descriptor would have told.
+There is a trap: each call on a socket, sending included, may consume the signal of its descriptor.
 So the user of a socket calls `touched` after sending a message, and after reading unless the socket was found empty.
 """
 
@@ -49,7 +49,7 @@ class Poller:
         self._poll.unregister(fd)
 
     def touched(self, socket: Socket) -> None:
-        """Ask this socket before the next wait."""
+        """Record that a socket was used, so that it is checked for messages before the next wait."""
         self._unsure.add(socket)
 
     def poll(self, timeout_ms: int) -> set[Source]:

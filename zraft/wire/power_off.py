@@ -8,7 +8,7 @@ from zraft.raft.types import NodeId
 
 
 class HolderState(StrEnum):
-    """What the leader knows of that holder. In all but the last two states, the job waits for it."""
+    """What the leader knows of that lease holder. In all but the last two states, the job waits for it."""
 
     STOPPING = auto()
     """Its host answers, and its follower hook has not succeeded yet."""
@@ -30,7 +30,7 @@ class PowerOffView(msgspec.Struct, frozen=True):
     """The key ``power_off`` in the leader's view of the script lease."""
 
     node: NodeId
-    """The holder."""
+    """The last lease holder."""
     state: str
     """A `HolderState`; later versions may send others."""
     failure: str = ""
@@ -44,5 +44,5 @@ class PowerOffView(msgspec.Struct, frozen=True):
 
     @property
     def is_awaited(self) -> bool:
-        """Whether the job waits for the holder, since its service may still be up."""
+        """Whether the job waits for the lease holder, since its service may still be up."""
         return self.state not in (HolderState.POWERED_OFF, HolderState.UNCONFIRMED)

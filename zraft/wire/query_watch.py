@@ -1,6 +1,6 @@
-"""How a client waits until a query of a user's machine has another answer.
+"""How a client waits until a query of a user's machine gives a different answer.
 
-It sends all that it waits for to the leader in one `Queries` for `QUERY_WATCHES`, which replaces its previous one. The
+It sends all its watched queries to the leader in one `Queries` for `QUERY_WATCHES`, which replaces the one before. The
 leader replies as soon as one answer differs, or after `QUERY_WATCH_S`: DONE for those that differ, and DEFERRED for the
 others, which the client sends again. The reply has no data. The client gets the new answer by an ordinary query, so
 that is linearizable.

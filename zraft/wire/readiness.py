@@ -1,7 +1,8 @@
-"""The one definition of *ready* for a run of the leader script, and of a crash loop. No I/O.
+"""The one definition of *ready* for a run of the job, and of a crash loop. No I/O.
 
-A node gathers the `Evidence` on its own run. Verdict, waiting commands and probation all use what `readiness_of` makes
-of that. A crash loop spans nodes, so heartbeats and their answers carry the newest `RunSummary`.
+A node gathers the `Evidence` on its own run, and `readiness_of` judges it. The health status, the commands that wait
+for the job, and probation all use that result. A crash loop spans nodes, so heartbeats and their answers carry the
+newest `RunSummary`.
 """
 
 from enum import StrEnum
@@ -12,14 +13,17 @@ import msgspec
 from zraft.raft.types import NodeId, Term
 
 READY_AFTER_MS = 1_000
+"""How long a run must last to be ready, unless it has succeeded before that."""
 START_WITHIN_MS = 3_000
-"""The time for an ordinary start or handover, in which the verdict stays OK. A check adds its interval and timeout."""
-LOOP_RUNS, LOOP_RUN_MS = 3, 60_000
-"""A crash loop is so many failed runs in a row, each shorter than this time."""
+"""The time for an ordinary start or handover, in which the status stays OK. A check adds its interval and timeout."""
+LOOP_RUNS = 3
+"""A crash loop is this many short, failed runs in a row."""
+LOOP_RUN_MS = 60_000
+"""A run is short if it lasts less than this."""
 
 
 class Readiness(StrEnum):
-    """How far a run of the leader script has come."""
+    """How far a run of the job has come."""
 
     STARTING = "starting"
     READY = "ready"
@@ -34,9 +38,9 @@ class Evidence(NamedTuple):
     is_oneshot: bool = False
     has_succeeded: bool = False
     failure: str = ""
-    """How the script has failed, or its check under it."""
+    """How the job has failed, or the health check during this run."""
     awaits_check: bool = False
-    """Whether there is a check that has not passed under this run."""
+    """Whether there is a check that has not passed during this run."""
     lacks_address: bool = False
     awaits_restart: bool = False
     """Whether the service has exited with 0, and its automatic restart is late."""
@@ -58,20 +62,21 @@ def readiness_of(run: Evidence) -> tuple[Readiness, str]:
 
 
 class Course(NamedTuple):
-    """What a run has shown so far. Times count from its start."""
+    """The history of one run so far. Times count from its start."""
 
     term: Term = 0
     seq: int = 0
     readiness: Readiness | None = None
     """None once a run that had not failed is over."""
     why: str = ""
+    """Why the run is not ready."""
     lasted_ms: int = 0
-    """Until now, or until the run failed or ended."""
+    """How long the run has lasted: until now, or until it failed or ended."""
     ready_until_ms: int | None = None
-    """None if the run has never been ready."""
+    """The last time at which the run was ready; None if it never was."""
     has_succeeded: bool = False
     is_excused: bool = False
-    """Whether a failure is no crash: the script asks for another run, or an `only_one` check has moved on."""
+    """Whether a failure is no crash: the job asks for another run, or an `only_one` check has moved on."""
 
 
 class Crashes(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -91,19 +96,19 @@ class Crashes(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return max(READY_AFTER_MS, 2 * self.longest_ms)
 
     def after(self, run: Course) -> "Crashes":
-        """Return the crashes with the next run, as if that run ended now."""
+        """Return the streak of crashes including `run`, as if that run ended now."""
         ready_ms = run.ready_until_ms
-        row = self
+        streak = self
         if ready_ms is not None and (run.has_succeeded or (self.is_loop and ready_ms >= self.outlasted_ms)):
-            row = Crashes()
+            streak = Crashes()
         if run.readiness is Readiness.FAILED and run.lasted_ms < LOOP_RUN_MS:
-            return row if run.is_excused else Crashes(row.count + 1, max(row.longest_ms, run.lasted_ms))
-        breaks_row = ready_ms is not None or run.readiness is Readiness.FAILED
-        return Crashes() if breaks_row and not row.is_loop else row
+            return streak if run.is_excused else Crashes(streak.count + 1, max(streak.longest_ms, run.lasted_ms))
+        breaks_streak = ready_ms is not None or run.readiness is Readiness.FAILED
+        return Crashes() if breaks_streak and not streak.is_loop else streak
 
 
 class RunSummary(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The newest run of the user's leader script in the cluster, and the crashes up to it."""
+    """The newest run of the user's job in the cluster, and the crashes up to it."""
 
     version: tuple[Term, int] = (0, 0)
     """The term of the run, and a number that rises with each change. The highest version counts."""
@@ -111,7 +116,7 @@ class RunSummary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_ready: bool = False
     crashes: Crashes = Crashes()
     has_cleanup: bool = False
-    """Whether that node has a follower script of the user. A stop must know that of a host that is lost."""
+    """Whether the user has set a follower hook on that node. A stop must know this even if the host is lost."""
 
 
 class Outage(msgspec.Struct, frozen=True, gc=False):
@@ -123,5 +128,5 @@ class Outage(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def has_check(self) -> bool:
-        """Whether the node has a health check. This way also nodes of earlier versions tell it."""
+        """Whether the node has a health check. It is derived, so that it also works for older nodes."""
         return self.allowed_ms > START_WITHIN_MS

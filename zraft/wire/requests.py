@@ -34,13 +34,15 @@ With the answers before it, it fits into one reply.
 CALLS_MAX = 16_384
 """Maximum number of commands in a batch, or of queries in a request."""
 SESSION_TTL_MS = 600_000
+"""How long an idle session lasts, until the first `SessionChange` sets another limit."""
 SESSIONS_MAX = 10_000
-"""The limits of sessions until the first `SessionChange` sets others."""
+"""Maximum number of sessions, until the first `SessionChange` sets another limit."""
 OVERTAKEN = "not applied now"
-"""How the message ends with which a batch is answered that is older than the newest one of its session."""
+"""The end of the message in the reply to a batch that is older than the newest batch of its session."""
 REVOKED = "this key was revoked, or has expired; ask for a new one: zraft key create"
+"""The message of a denial. Clients recognize it by its text."""
 FOREIGN_SESSION = "this session was opened with another key"
-"""The messages of two denials that a client tells from the others."""
+"""The message of another denial that clients recognize by its text."""
 IN_PROGRESS = "in progress"
 """The result of a reply that is REFUSED because the node is still working on the answer: ask the same node again."""
 QUERY_WATCHES = "machines/changes"
@@ -65,7 +67,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
 
     id: int
     unlisted: tuple[MemberName, int] | None = None
-    """Id and boot id of the sender, if it is a replica to which the name of its cluster does not lead."""
+    """Id and boot id of the sender, if it is a replica that its cluster's DNS name does not resolve to."""
 
 
 class OpenSession(msgspec.Struct, frozen=True, array_like=True):
@@ -220,7 +222,7 @@ class JoinRequest(msgspec.Struct, frozen=True, array_like=True):
 
 
 class HooksPause(msgspec.Struct, frozen=True, array_like=True):
-    """Asks the leader to pause or resume scripts on role changes; answered once this is committed and applied."""
+    """Asks the leader to pause or resume hooks on role changes; answered once this is committed and applied."""
 
     id: int
     paused: bool
@@ -249,7 +251,7 @@ class JobStopQuery(msgspec.Struct, frozen=True, array_like=True):
 
 
 class HooksRestart(msgspec.Struct, frozen=True, array_like=True):
-    """Asks a node to read each `env_file` again. With a term, the leader of that term also restarts its script.
+    """Asks a node to read each `env_file` again. With a term, the leader of that term also restarts the job.
 
     The result is then the lowest number that the new run can have, or a `PairRestart`.
     """
@@ -458,13 +460,13 @@ class MachineView(msgspec.Struct, frozen=True):
     """A user's state machine on one node."""
 
     version: int
-    """That of its class on this node."""
+    """The version of the machine's class on this node."""
     in_force: int | None
     """The enabled version; None while the machine waits for other members."""
 
 
 LAST_RESORT = "if a majority is lost for good, the last resort is zraft cluster recover"
-"""The end of the advice for a cluster without a majority, in the log and in the verdict."""
+"""The end of the advice for a cluster without a majority, in the log and in the status."""
 LAST_RESORT_OF_REPLICAS = 'if a majority is lost for good, see "Lost data" in zraft help containers'
 """The same for identical replicas, which have no ``recover``."""
 
@@ -487,7 +489,7 @@ class StallReason(StrEnum):
 
 
 class FloatingIpView(msgspec.Struct, frozen=True):
-    """A floating IP of a node's leader script."""
+    """A floating IP of a node's job."""
 
     address: str
     """Without its prefix length."""
@@ -551,7 +553,7 @@ class Status(msgspec.Struct, frozen=True):
     cut_off_from: list[NodeId] = []
     """Nodes to or from which messages are dropped for a test."""
     script: ScriptRun | None = None
-    """The newest run of the leader script here; None if there was none."""
+    """The newest run of the job on this node; None if there was none."""
     http: str | None = None
     """Where its gateway can be reached, according to its configuration."""
     mistaken_for: list[NodeId] = []
@@ -559,7 +561,7 @@ class Status(msgspec.Struct, frozen=True):
     differences: list[Difference] | None = None
     """The machines in which it differs from other nodes; None from a version before 0.4.0, which does not compare."""
     lost_data: list[NodeId] = []
-    """Of a leader: the members that have come back without their data. They do not count for a majority."""
+    """On a leader: the members that have come back without their data. They do not count for a majority."""
     store_bytes: int | None = None
     """What keys, leases and the catalog count for the quota; None from a version before 0.6.0."""
     store_bytes_max: int | None = None
@@ -587,9 +589,9 @@ class Status(msgspec.Struct, frozen=True):
     host: str = ""
     """The name of its host, container or pod; empty from a version up to 0.10."""
     hosts: dict[NodeId, str] = {}
-    """Of a replica that is found by a name: the host of each replica, when that has last answered."""
+    """On a replica that is found by DNS: the host that each replica had when it last answered."""
     has_script: bool | None = None
-    """Whether it has a leader script other than the bundled one; None from a version up to 0.10."""
+    """Whether it has a leader hook other than the bundled one; None from a version up to 0.10."""
     side: Side | None = None
     """Its generation, as it sees that; None from a version up to 0.11."""
     rivals: list[Side] = []
@@ -599,13 +601,13 @@ class Status(msgspec.Struct, frozen=True):
     settings: dict[str, Any] | None = None
     """A `config.effective.Report` as a map, if that was requested and permitted; None from a version up to 0.11."""
     condition: Condition | None = None
-    """What decides whether it may run the leader script; None from a version up to 0.12."""
+    """What decides whether it may run the job; None from a version up to 0.12."""
     drained: tuple[NodeId, ...] = ()
     """The drained members, according to its log."""
     is_cleaning: bool = False
-    """Whether its follower or stop script runs, or waits to run."""
+    """Whether its follower or stop hook runs, or waits to run."""
     host_loss: HostLoss | None = None
-    """None without a leader script of the user, and from a version up to 0.12."""
+    """How long the job pauses if its host is lost; None without a job of the user, and from a version up to 0.12."""
     sync_ms: int = 0
     """The duration of its slowest sync in the last ten seconds, including one in progress."""
     fails_back: bool = True
@@ -617,11 +619,11 @@ class Status(msgspec.Struct, frozen=True):
     floating_ips: list[FloatingIpView] | None = None
     """The node's floating IPs; None from a version up to 0.13."""
     has_service: bool = False
-    """Whether a leader script of the user runs behind its floating IPs."""
+    """Whether a job of the user runs behind its floating IPs."""
     shows_data: bool = True
     """Whether the caller's client key may read data. If not, the entries in `log` come without their values."""
     outage: Outage | None = None
-    """How long no node has had a ready leader script, as far as this node knows; None from a version up to 0.14."""
+    """How long no node has had a ready job, as far as this node knows; None from a version up to 0.14."""
     unrecorded: list[str] = []
     """Why it cannot write its text log or its event file at present; empty from a version up to 0.17."""
     last_cleanup: CleanupResult | None = None
@@ -672,7 +674,7 @@ class Member(msgspec.Struct, frozen=True):
     priority: int | None = None
     """Its configured priority; None if the leader has not heard it."""
     drained: bool = False
-    """Whether it must not run the leader script until ``zraft member undrain``."""
+    """Whether it must not run the job until ``zraft member undrain``."""
 
 
 class Members(msgspec.Struct, frozen=True):
@@ -699,9 +701,9 @@ class Welcome(msgspec.Struct, frozen=True):
     secret: tuple[str, ...]
     """The keys in the secret file."""
     has_script: bool = False
-    """Whether the leader has a leader script of the user."""
+    """Whether the leader has a job of the user."""
     floating_ips: tuple[str, ...] | None = None
-    """Those of the leader, without prefix lengths; None from a tie-breaker, and from a version up to 0.13."""
+    """The leader's floating IPs, without prefix lengths; None from a tie-breaker, and from a version up to 0.13."""
     has_service: bool = False
     """As in `Status`."""
 

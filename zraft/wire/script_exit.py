@@ -1,4 +1,4 @@
-"""How a run of a script has ended, and the one answer to whether it has failed. No I/O.
+"""How a run of a hook has ended, and the one rule for whether it has failed. No I/O.
 
 Status, history, log level, monitor, page and metrics all start from `ScriptExit.result`, so they cannot disagree.
 """
@@ -14,12 +14,12 @@ class ExitReason(StrEnum):
     """Why a run has ended. A later version may send other reasons, which count as failures."""
 
     EXIT = auto()
-    """The script has exited, or a signal from outside zraft has ended it."""
+    """The hook has exited, or a signal from outside zraft has ended it."""
     TIMEOUT = auto()
     KEEPER_DIED = auto()
     GUARD_DIED = auto()
     END = auto()
-    """The node has given the job up, and no other script follows."""
+    """The node has given the job up, and no other hook follows."""
     REPLACED = auto()
     """Another run had to start."""
     STOP = auto()
@@ -42,6 +42,7 @@ _REQUESTED = (
     ExitReason.FINISH,
     ExitReason.FAULT,
 )
+"""The reasons for which zraft itself ends a run."""
 
 
 class Result(Enum):
@@ -57,12 +58,12 @@ class ScriptExit(NamedTuple):
     """The end of one run."""
 
     reason: str = ExitReason.EXIT
-    """An `ExitReason`; without `has_started`, why the script could not be started."""
+    """An `ExitReason`; without `has_started`, why the hook could not be started."""
     exit_code: int | None = None
     signal: int | None = None
     has_started: bool = True
     must_keep_running: bool = False
-    """Whether the script is a service that is not restarted after an exit with 0, so that this is a failure too."""
+    """Whether the hook is a service that is not restarted after an exit with 0, so that this is a failure too."""
 
     @classmethod
     def of_event(cls, event: HookEvent) -> "ScriptExit | None":
@@ -89,7 +90,7 @@ class ScriptExit(NamedTuple):
 
     @property
     def has_code_0(self) -> bool:
-        """Whether the script itself has exited with 0. Unlike a success, that includes an exit after a stop signal."""
+        """Whether the hook itself has exited with 0. Unlike a success, that includes an exit after a stop signal."""
         return self.exit_code == 0
 
     @property
@@ -99,7 +100,7 @@ class ScriptExit(NamedTuple):
 
     @property
     def cannot_run(self) -> bool:
-        """Whether the exit code says that the script, or a program of it, cannot be run at all."""
+        """Whether the exit code says that the hook, or a program of it, cannot be run at all."""
         return self.exit_code in CANNOT_RUN
 
     @property

@@ -1,11 +1,11 @@
 """The script lease: its log entries, its replicated state, and the notices that prove its end.
 
-The node that holds the script lease of a term may run its `leader` script. `hooks.deciding.guarantee` says when a node
-may acquire the lease, and why two scripts never run at the same time. This module defines the data.
+The node that holds the script lease of a term may run the job. `hooks.deciding.guarantee` says when a node
+may acquire the lease, and why the job never runs twice at the same time. This module defines the data.
 
 A `ScriptLease` entry in the log records that a leader has acquired the lease for its term. A `Notice` proves that a
 lease has ended. For that, the node draws two secrets, and the log entry contains their SHA-256 hashes. The guard
-reveals the first secret when no process of the script is left, and the second when the node's own process has ended
+reveals the first secret when no process of the job is left, and the second when the node's own process has ended
 too. So every node can check a notice against the log, no other node can forge one, and a repeated notice does no harm.
 """
 
@@ -36,21 +36,21 @@ class ScriptLease(msgspec.Struct, frozen=True, array_like=True, tag="office"):
     term: Term
     node: NodeId
     handover_ms: Span
-    """How long its script may continue after the next leader was elected, by the node's own clock."""
+    """How long its job may continue after the next leader was elected, by the node's own clock."""
     released_hash: Hash
-    """SHA-256 of the secret that proves that no process of the script is left."""
+    """SHA-256 of the secret that proves that no process of the job is left."""
     died_hash: Hash
     """SHA-256 of the secret that proves this, and that the node's process has ended."""
 
 
 class Pause(msgspec.Struct, frozen=True, array_like=True, tag="pause"):
-    """Data of a SCRIPT_LEASE entry: role changes no longer start or stop scripts, or do so again."""
+    """Data of a SCRIPT_LEASE entry: role changes no longer start or stop hooks, or do so again."""
 
     paused: bool
 
 
 class Drain(msgspec.Struct, frozen=True, array_like=True, tag="drain"):
-    """Data of a SCRIPT_LEASE entry, from feature level 8 on: `node` must not start the leader script, or may again."""
+    """Data of a SCRIPT_LEASE entry, from feature level 8 on: `node` must not start the job, or may again."""
 
     node: NodeId
     is_drained: bool
@@ -79,7 +79,7 @@ class HeldLease(NamedTuple):
     since_ms: int
     """Cluster time of its entry."""
     unbounded: bool
-    """Whether scripts were paused in its term, so that its script may continue without a time limit."""
+    """Whether hooks were paused in its term, so that its job may continue without a time limit."""
 
 
 class LeaseView(msgspec.Struct, frozen=True):
@@ -96,20 +96,20 @@ class LeaseView(msgspec.Struct, frozen=True):
     waits_for: str = ""
     """What the leader waits for before it can acquire the lease, as text.
 
-    Empty if it does not wait, or has no leader script of the user.
+    Empty if it does not wait, or has no job of the user.
     """
     paused: bool = False
-    """Whether role changes start and stop no scripts."""
+    """Whether role changes start and stop no hooks."""
     unbounded: bool | None = None
-    """Whether a pause has taken the deadline from that node's script, and nothing proves its end; None up to 0.14."""
+    """Whether a pause has taken the deadline from that node's job, and nothing proves its end; None up to 0.14."""
     stop: StopView | None = None
     """None unless the job is stopped."""
     power_off: PowerOffView | None = None
-    """What a leader with a power-off hook knows of the last holder; None if there is nothing to say."""
+    """What a leader with a power-off hook knows of the last lease holder; None if there is nothing to say."""
 
 
 class HostLoss(msgspec.Struct, frozen=True, omit_defaults=True):
-    """How long the leader script of a node pauses after the loss of its host."""
+    """How long the job pauses after the loss of the host on which it runs."""
 
     pause_ms: int
     setting: str
@@ -131,7 +131,7 @@ class CleanupResult(msgspec.Struct, frozen=True):
 
 
 class PairRestart(msgspec.Struct, frozen=True):
-    """The answer of a leader that restarts a service which hooks start and stop."""
+    """The answer of a leader that restarts a service which a pair of hooks (leader and follower) starts and stops."""
 
     first_term: Term
     """The lowest term that the new run can have."""
@@ -144,7 +144,7 @@ class PairRestart(msgspec.Struct, frozen=True):
 
 
 class RunState(StrEnum):
-    """What the process of a leader script does."""
+    """What the process of the job does."""
 
     RUNS = "runs"
     DONE = "done"
@@ -185,7 +185,7 @@ class Finishing(msgspec.Struct, frozen=True):
 
 
 class ScriptRun(msgspec.Struct, frozen=True):
-    """The newest run of the leader script at one node."""
+    """The newest run of the job at one node."""
 
     state: str
     """A `RunState`; later versions may send others."""
@@ -199,18 +199,18 @@ class ScriptRun(msgspec.Struct, frozen=True):
     retry_ms: int | None = None
     """In how many milliseconds this node may run it again; None if it needs no other attempt, or waits for a repair."""
     is_broken: bool | None = None
-    """Whether the node does not run the script again until its restart, as up to 0.14; None up to 0.10."""
+    """Whether the node does not run the job again until its restart, as up to 0.14; None up to 0.10."""
     is_bundled: bool = False
-    """Whether the script is the example that comes with zraft."""
+    """Whether the leader hook is the example that comes with zraft."""
     readiness: str | None = None
     """A `Readiness`; empty once a run that had not failed is over. None from a version up to 0.14."""
     why_not_ready: str = ""
     has_lost_processes: bool = False
-    """Whether the daemon of the script is gone, and no check has passed since. Up to 0.18, zraft itself ended it."""
+    """Whether the daemon of the job is gone, and no check has passed since. Up to 0.18, zraft itself ended it."""
     seq: int = 0
     """The number of the run in its node's process."""
     restarts: int = 0
-    """How often ``on_success: restart`` has started the script again in this term."""
+    """How often ``on_success: restart`` has started the job again in this term."""
     advice: str = ""
     """What to do about a failure that zraft can explain."""
     is_unwatched_daemon: bool = False
@@ -255,7 +255,7 @@ class Claim(NamedTuple):
 
     term: Term
     released: bytes
-    """Proves that no process of the script is left."""
+    """Proves that no process of the job is left."""
     died: bytes
     """Proves this, and that the node's process has ended."""
 
@@ -299,7 +299,7 @@ class LeaseState(msgspec.Struct):
     held
         The last lease; None before the first.
     paused
-        Whether role changes start and stop no scripts.
+        Whether role changes start and stop no hooks.
     changes
         Number of changes to this state.
     drained
@@ -316,7 +316,7 @@ class LeaseState(msgspec.Struct):
 
     @property
     def is_stopped(self) -> bool:
-        """Whether the job is stopped, so that no node may start a `leader` script."""
+        """Whether the job is stopped, so that no node may start a leader hook."""
         return self.stop is not msgspec.UNSET
 
     @property
@@ -333,7 +333,7 @@ class LeaseState(msgspec.Struct):
         return self.held is not None and (self.held.lease.node, self.held.lease.term) == (node, term)
 
     def keeps_script_running(self, term: Term) -> bool:
-        """Return whether the script of that term may continue under another leader, because scripts are paused."""
+        """Return whether the job of that term may continue under another leader, because hooks are paused."""
         held = self.held
         return self.paused and held is not None and held.unbounded and held.lease.term == term
 
@@ -346,11 +346,12 @@ class LeaseState(msgspec.Struct):
         if isinstance(change, ScriptLease):
             if change.term != term:
                 return False  # No correct leader writes this.
-            again = self.held is not None and self.is_held_by(change.node, change.term)
-            since_ms = self.held.since_ms if self.held is not None and again else time_ms
-            # A lease acquired during a pause runs no script until scripts are resumed, and then has a time limit.
-            if again or not self.is_stopped:  # One that follows a stop is void, and hides no earlier holder (step 8).
-                self.held = HeldLease(change, since_ms, self.paused and again)
+            is_same_lease = self.held is not None and self.is_held_by(change.node, change.term)
+            since_ms = self.held.since_ms if self.held is not None and is_same_lease else time_ms
+            # A lease acquired during a pause runs no job until hooks are resumed, and then has a time limit.
+            # A new lease during a stop is void, and must not hide the earlier lease holder (step 8 of the guarantee).
+            if is_same_lease or not self.is_stopped:
+                self.held = HeldLease(change, since_ms, self.paused and is_same_lease)
         elif isinstance(change, Drain):
             others = {*(self.drained or ())} - {change.node}
             self.drained = tuple(sorted(others | {change.node} if change.is_drained else others)) or msgspec.UNSET

@@ -1,6 +1,7 @@
 """Groups the statuses of nodes by cluster generation, to detect a split brain.
 
-The nodes of one generation form a side. Terms, indexes and members of two sides must not be compared.
+The nodes of one generation form a *side* (see `generations`), which *serves* while it has a leader. Two sides are
+*related* if they stem from the same cluster. Terms, indexes and members of two sides must not be compared.
 """
 
 from collections.abc import Iterable, Mapping
@@ -27,7 +28,10 @@ def leading(statuses: Mapping[NodeId, Status]) -> Status | None:
 
 
 def main_side(statuses: Iterable[Status | None]) -> list[Status]:
-    """Return the statuses of the cluster's main generation: the newest with a leader, or else that could have one."""
+    """Return the statuses of the cluster's main generation.
+
+    That is the newest generation with a leader, or else the newest whose nodes do not stay out.
+    """
     known = [status for status in statuses if status is not None]
     if len({status.generation for status in known}) <= 1:
         return known
@@ -51,7 +55,10 @@ def split_brain(statuses: Mapping[NodeId, Status | None]) -> list[Side]:
 
 
 def _forks(serving: list[Status]) -> list[Side]:
-    """Return two sides with different leaders in one term, first one that does not know the other's leader."""
+    """Return two sides with different leaders in one term; empty if there are none.
+
+    If one of them does not have the other's leader as a member, it comes first.
+    """
     sides = {side_of(each).leader: replace(side_of(each), term=each.term) for each in serving}
     pairs = [(one, other) for one in sides.values() for other in sides.values() if one.is_related(other.disk_ids)]
     pairs += [(side_of(each), rival) for each in serving for rival in each.rivals]
@@ -74,6 +81,6 @@ def _are_rivals(one: Status, other: Status) -> bool:
 def _is_unmarked(new: Status, old: Status) -> bool:
     """Return whether `new` was recovered by version 0.11, which does not mark a new generation.
 
-    To the old leader, such a node has lost its data, and its term has leapt.
+    To the old leader, such a node has lost its data, and its term has jumped far ahead.
     """
     return new.node in old.lost_data and new.term > old.term + LEAP_MIN // 2

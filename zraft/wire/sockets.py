@@ -69,13 +69,15 @@ _ADDRESSEE = "X-To"
 
 ZeroMQ sends it in the handshake (zmq_setsockopt(3), ZMQ_METADATA).
 """
-_CURVE_BYTES, _HANDSHAKE_BYTES = 33, 1_024
-"""How much longer CURVE makes each frame, and room for its handshake. Both count towards MAXMSGSIZE."""
+_CURVE_BYTES = 33
+"""How much longer CURVE makes each frame. That counts towards MAXMSGSIZE."""
+_HANDSHAKE_BYTES = 1_024
+"""Room for CURVE's handshake, to which MAXMSGSIZE applies too."""
 
 _REPORT = Struct("=Hi")
 """The first frame of an event of a socket: its kind, and the descriptor (zmq_socket_monitor(3))."""
 _monitors = itertools.count()
-"""ZeroMQ needs a moment to free an address, so each one is used once."""
+"""Numbers the addresses of monitors. ZeroMQ needs a moment to free an address, so each one is used once."""
 
 
 class SocketFactory:
@@ -91,7 +93,7 @@ class SocketFactory:
     def open(self, kind: int, endpoint: str, options: SocketOptions, port: str | None = None) -> Socket:
         """Return a socket with all its options. The caller connects it to `endpoint`; or binds it, if it is a `port`.
 
-        An encrypted port lets in only those whom the `Authenticator` of this factory accepts.
+        An encrypted port lets in only the keys that the `Authenticator` of this factory accepts.
         """
         socket = self._context.socket(kind)
         on_tcp = ON_TCP | {zmq.IPV6: int(endpoint.startswith("tcp://["))} if is_tcp(endpoint) else {}
@@ -129,6 +131,7 @@ class SocketFactory:
 
 
 def _curve(keyring: Keyring, port: str | None, frame_bytes_max: int) -> SocketOptions:
+    """Return the CURVE options for a socket that connects, or for one that is bound as `port`."""
     own = keyring.own
     options: SocketOptions = {
         zmq.MAXMSGSIZE: max(frame_bytes_max + _CURVE_BYTES, _HANDSHAKE_BYTES),
@@ -269,6 +272,7 @@ def is_own(address: str) -> bool:
 
 
 def _claim_ipc(path: Path, endpoint: str, purpose: str) -> "Lock":
+    """Prepare the directory of an ipc endpoint, and return its lock; raise `ConfigError` if it cannot be used."""
     from zraft.files import Lock, refuse_deleted  # noqa: PLC0415 - clients bind nothing, and start faster without it
 
     directory = path.parent
@@ -282,7 +286,7 @@ def _claim_ipc(path: Path, endpoint: str, purpose: str) -> "Lock":
             )
         _check_path(path, endpoint, purpose)
         lock = path.with_name(path.name + ".lock")
-        # A daily job deletes old files in /tmp, but leaves sockets.
+        # The lock may be gone although its socket is in use: the daily cleanup of /tmp deletes files, but not sockets.
         if not lock.exists() and path.exists() and is_listening(path):
             raise BlockingIOError
         return Lock(lock)
@@ -310,6 +314,7 @@ def _check_path(path: Path, endpoint: str, purpose: str) -> None:
 
 
 def _why(error: zmq.ZMQError, endpoint: str, purpose: str) -> str:
+    """Return the message for a failed bind, with the fix."""
     if error.errno == errno.EADDRINUSE:
         from zraft.system.ports import describe_holder  # noqa: PLC0415 - needed only after this error
 

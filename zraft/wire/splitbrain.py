@@ -1,4 +1,7 @@
-"""What nodes and commands tell the operator about sides: who serves, and the steps that keep one side."""
+"""The warnings and repair instructions for a split brain, which nodes and commands show to the operator.
+
+`generations` explains what a side is, and when a side serves or a node stays out.
+"""
 
 import time
 from collections.abc import Iterable, Sequence
@@ -108,6 +111,7 @@ def about_others_out(nodes: Iterable[NodeId]) -> list[str]:
 
 
 def _rejoin(*, has_joined_hosts: bool) -> str:
+    """Return the steps that add a stopped node to the cluster again, without its data."""
     if has_joined_hosts:
         return "move its run directory aside, and zraft join with a new token and its scripts"
     return (

@@ -24,7 +24,7 @@ class Heard(NamedTuple):
 
     node: NodeId
     has_connected: bool
-    """Whether there is a new connection. Events and questions from before it may be lost."""
+    """Whether there is a new connection. Events and requests from before it may be lost."""
     events: list[Event]
     replies: list[Reply]
 
@@ -40,10 +40,11 @@ class Subscription:
         self.is_connected = False
         """Whether events can arrive."""
         self.questions = Channel(connector, client, node)
+        """The channel for requests to the same node."""
         self._handshakes = 0
         self._socket = connector.open(zmq.SUB, events, _OPTIONS)
         self.watch = ConnectionWatch(self._socket, events, connector.keyring)
-        """Of the connection for events."""
+        """Follows the connection for events."""
         self.sockets = (self._socket, self.watch.monitor, self.questions.socket, self.questions.monitor)
         """Call `take` when one of these is readable."""
         for kind in kinds or [""]:

@@ -1,4 +1,4 @@
-"""Determines which voters are up, for the verdict, the monitor, the web page and the metrics.
+"""Determines which voters are up, for the status, the monitor, the web page and the metrics.
 
 An answer to a status request is not enough to be up. The process may be a copy that the leader does not count, or its
 log may not grow. So the leader says which members do not help it to commit (`Status.hindered`).
@@ -93,11 +93,11 @@ def _stall_reason(status: Status, leader: Status) -> str:
         return StallReason.LOST_DATA
     if _are_cut(status, leader):
         return CUT_OFF
-    told = leader.hindered.get(status.node, "")
-    if status.role == Role.PRE_CANDIDATE and status.role_s >= CUT_OFF_S and told in ("", StallReason.UNHEARD):
+    reported = leader.hindered.get(status.node, "")
+    if status.role == Role.PRE_CANDIDATE and status.role_s >= CUT_OFF_S and reported in ("", StallReason.UNHEARD):
         is_starved = (status.starved_ms or leader.starved_ms) and leader.node not in status.unconnected
         return StallReason.UNHEARD if is_starved else CUT_OFF
-    return ARRIVING if told == StallReason.UNHEARD and status.role_s < ARRIVING_S else told
+    return ARRIVING if reported == StallReason.UNHEARD and status.role_s < ARRIVING_S else reported
 
 
 def _partitioned(voters: list[Status]) -> dict[NodeId, str]:
@@ -113,4 +113,5 @@ def _partitioned(voters: list[Status]) -> dict[NodeId, str]:
 
 
 def _are_cut(one: Status, other: Status) -> bool:
+    """Return whether fault injection has cut the link between two nodes."""
     return one.node in other.cut_off_from or other.node in one.cut_off_from

@@ -89,4 +89,5 @@ def _advance(status: Status) -> tuple[bool, int, bool, int]:
 
 
 def _view(status: Status) -> tuple[int, NodeId | None, set[NodeId]]:
+    """Return what two nodes have in common if they follow the same leader with the same members."""
     return status.term, status.leader, {*status.members}

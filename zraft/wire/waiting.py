@@ -16,14 +16,16 @@ import zmq
 from zraft.system.clock import monotonic
 from zraft.system.host import halt_unless, this_process
 
-IN, OUT = int(zmq.POLLIN), int(zmq.POLLOUT)
-"""Plain numbers: combining the flags of an enumeration takes microseconds."""
+IN = int(zmq.POLLIN)
+"""The flag for reading. It is a plain number, since combining the flags of an enumeration takes microseconds."""
+OUT = int(zmq.POLLOUT)
+"""The flag for writing."""
 Source = zmq.Socket[bytes] | int
 """A socket, or a descriptor."""
 
 
 def wait(sources: list[tuple[Source, int]], timeout_s: float | None) -> dict[Source, int]:
-    """Wait until a source has one of its flags, and return those that have."""
+    """Wait until a source is ready for one of its flags; return the ready sources with their flags."""
     if type(select.select) is not BuiltinFunctionType:  # Asked each time: gunicorn patches after the import.
         return _wait_in_selector(sources, timeout_s)
     try:
@@ -38,6 +40,7 @@ def readable(sources: Iterable[Source], timeout_s: float | None) -> dict[Source,
 
 
 def _wait_in_selector(sources: list[tuple[Source, int]], timeout_s: float | None) -> dict[Source, int]:
+    """Do the same as `wait`, but block only in `selectors`."""
     process = this_process()
     until = math.inf if timeout_s is None else monotonic() + timeout_s
     time.sleep(0)  # A loop that always has work must let the others run too.
@@ -51,18 +54,24 @@ def _wait_in_selector(sources: list[tuple[Source, int]], timeout_s: float | None
 
 
 def _ready_now(sources: list[tuple[Source, int]]) -> dict[Source, int]:
+    """Return the sources that are ready, without waiting."""
     try:
         return dict(zmq.zmq_poll(sources, 0))
     except OverflowError:  # As in `wait`.
         descriptors = _select(sources, 0)
-    states = (
-        (source, flags * (source in descriptors) if isinstance(source, int) else flags & int(source.get(zmq.EVENTS)))
-        for source, flags in sources
-    )
-    return {source: flags for source, flags in states if flags}
+    ready: dict[Source, int] = {}
+    for source, wanted in sources:
+        if isinstance(source, int):
+            flags = wanted if source in descriptors else 0
+        else:
+            flags = wanted & int(source.get(zmq.EVENTS))
+        if flags:
+            ready[source] = flags
+    return ready
 
 
 def _select(sources: list[tuple[Source, int]], timeout_s: float | None) -> set[int]:
+    """Wait on the descriptors of the sources, and return those that are ready."""
     with selectors.DefaultSelector() as selector:
         for source, flags in sources:
             writes = isinstance(source, int) and flags == OUT
