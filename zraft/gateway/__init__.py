@@ -1,10 +1,32 @@
-"""The gateway: speaks HTTP for a cluster, so that browsers, programs and metrics tools need no client of zraft.
+"""The gateway: serves a cluster over HTTP, so that browsers, programs and metrics tools need no zraft client.
 
-It is a process of its own, so no request can delay a heartbeat. It keeps no state: `backend` asks the cluster for
-everything. `server` runs it. `accepted` counts connections, `tls_connection` encrypts them, and `connection` speaks
-HTTP/1.1. `access` decides who may do what, with the files of `credentials`. `app` lists what there is under which path,
-and `budget` bounds the memory of all answers.
+It is a process of its own, so no request can delay a heartbeat. It keeps no state, and asks the cluster for everything.
+A gateway *speaks for* one node, or for whichever node leads: its status, probes and metrics are about that node.
 
-The same port speaks etcd's API, which is the package `etcd`. `connection` sees the first bytes of each connection, and
-hands one of gRPC over.
+Starting:
+
+* `server` runs the gateway. `settings` has its options, and `variables` its environment variables.
+* `waitingroom` answers at the port while the gateway waits for its cluster.
+
+The way of a request, from the socket inwards:
+
+* `accepted` counts the connections, and checks their timeouts.
+* `tls_connection` encrypts a connection, with the certificates that `tls` loads.
+* `connection` speaks HTTP/1.1. It sees the first bytes, and hands a gRPC connection over to `etcd`.
+* `access` decides who may do what. `logins` authenticates the `users`, and `credentials` reloads the users file and the
+  certificates.
+* `limits` bounds the size of a request body, and the time that it may take.
+* `budget` bounds the memory of all answers, and `answers` applies that to HTTP/1.1.
+* `app` assembles the routes.
+
+What is served:
+
+* `etcd` is etcd's API, `rest` the REST API, and `ui` the live page, whose static files are in the folder `pages`.
+* `probes` has the health checks, `metrics` the Prometheus metrics, and `documentation` Swagger UI.
+
+What the routes share:
+
+* `backend` sends requests to the cluster, and `dependencies` passes it to a route.
+* `shared` merges equal concurrent requests to the cluster into one.
+* `problems` turns errors into answers, and `streaming` has the headers of streamed answers.
 """

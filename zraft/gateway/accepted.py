@@ -1,7 +1,7 @@
-"""The connections of a gateway from their accept on, below HTTP: how many there are, and whether their clients read.
+"""The connections of a gateway, below HTTP: limits their number, and ends those whose clients stop reading.
 
-An `Accepted` is the protocol of the socket, and the transport of HTTP/1.1 or HTTP/2. `tls_connection` adds
-TLS in between.
+An `Accepted` sits between the socket and HTTP. Towards the socket it is an asyncio protocol, and towards HTTP/1.1 or
+HTTP/2 it is an asyncio transport. Its subclass in `tls_connection` adds TLS.
 """
 
 import asyncio
@@ -12,9 +12,9 @@ from typing import Any, cast
 CONNECTIONS_MAX = 2_000
 """How many connections the gateway has at most."""
 UNREAD_S = 30.0
-"""How long a client of HTTP/1.1 may take nothing of what waits for it."""
-LOOK_S = 1.0
-"""How often the time limits of all connections are checked."""
+"""How long an HTTP/1.1 client may read nothing while data waits for it."""
+CHECK_S = 1.0
+"""How often the timeouts of all connections are checked."""
 _TOO_MANY = b"too many connections; try again later\n"
 _REFUSAL = (
     b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain\r\ncontent-length: %d\r\nconnection: close\r\n\r\n%b"
@@ -27,13 +27,14 @@ class Connections:
     def __init__(self) -> None:
         self.open: set[Accepted] = set()
         self.in_handshake: dict[Accepted, None] = {}
-        """Those of them that have not completed the handshake of TLS, the oldest first."""
-        self._is_look_due = False
+        """The open connections that have not completed their TLS handshake, the oldest first."""
+        self._is_check_due = False
 
     def admit(self, connection: "Accepted") -> bool:
-        """Count a connection, unless there are too many.
+        """Count a new connection; return False if there are too many.
 
-        The oldest handshake gives way to it. So strangers who stay silent keep out no client with a certificate.
+        At the limit, the oldest unfinished handshake is aborted instead. So strangers that connect and send nothing
+        cannot lock out a client with a certificate.
         """
         if len(self.open) >= CONNECTIONS_MAX and self.in_handshake:
             oldest = next(iter(self.in_handshake))
@@ -42,19 +43,20 @@ class Connections:
         if len(self.open) >= CONNECTIONS_MAX:
             return False
         self.open.add(connection)
-        if not self._is_look_due:
-            self._look()
+        if not self._is_check_due:
+            self._check_timeouts()
         return True
 
     def forget(self, connection: "Accepted") -> None:
-        """Count a connection no longer."""
+        """Stop counting a connection."""
         self.open.discard(connection)
         self.in_handshake.pop(connection, None)
 
-    def _look(self) -> None:
-        self._is_look_due = bool(self.open)
-        if self._is_look_due:
-            asyncio.get_running_loop().call_later(LOOK_S, self._look)
+    def _check_timeouts(self) -> None:
+        """Check all connections, and repeat that as long as there are any."""
+        self._is_check_due = bool(self.open)
+        if self._is_check_due:
+            asyncio.get_running_loop().call_later(CHECK_S, self._check_timeouts)
         now = time.monotonic()
         for connection in [*self.open]:
             connection.look(now)
@@ -63,30 +65,31 @@ class Connections:
 class Accepted(asyncio.Protocol, asyncio.Transport):
     """One connection in plain text; also a `budget.Outlet`.
 
-    `speak` returns the protocol with which the connection begins.
+    `speak` is a factory for the protocol with which the connection begins.
 
     Attributes
     ----------
     unread_s : float
-        How long its client may take nothing.
+        How long its client may read nothing while data waits for it.
     on_look : callable or None
-        Called with the time every `LOOK_S`.
+        Lets the protocol check its own timeouts. It is called with the current time every `CHECK_S`.
     """
 
     def __init__(self, connections: Connections, speak: Callable[[], asyncio.Protocol]) -> None:
         self._connections = connections
-        self._speak = speak
+        self._protocol_factory = speak
         self._protocol: asyncio.Protocol | None = None
         self.unread_s = UNREAD_S
         self.on_look: Callable[[float], None] | None = None
         self._unsent = 0
-        self._moved_at = time.monotonic()
-        """When that last changed, or was 0."""
+        """The size of the write buffer at the last check."""
+        self._progress_at = time.monotonic()
+        """When that size last changed, or was 0."""
 
     # -- towards the socket --------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin, or refuse the connection."""
+        """Start the protocol, or refuse the connection if there are too many."""
         self._socket = cast(asyncio.Transport, transport)
         if self._connections.admit(self):
             self._begin()
@@ -94,7 +97,7 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
             self._refuse()
 
     def _begin(self) -> None:
-        self._protocol = self._speak()
+        self._protocol = self._protocol_factory()
         self._protocol.connection_made(self)
 
     def _refuse(self) -> None:
@@ -113,7 +116,7 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
 
     def resume_writing(self) -> None:
         """Tell the protocol that the client has read."""
-        self._moved_at = time.monotonic()
+        self._progress_at = time.monotonic()
         if self._protocol is not None:
             self._protocol.resume_writing()
 
@@ -127,22 +130,22 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
             protocol.connection_lost(exc)
 
     def look(self, now: float) -> None:
-        """Check the time limits."""
+        """Check the timeouts; `Connections` calls this every `CHECK_S`."""
         unsent = self._socket.get_write_buffer_size()
         if not unsent or unsent != self._unsent:
             self._unsent = unsent
-            self._moved_at = now
-        if now >= self._moved_at + self.unread_s:
+            self._progress_at = now
+        if now >= self._progress_at + self.unread_s:
             self.abort()
         elif self.on_look is not None:
             self.on_look(now)
 
     def stalled_s(self) -> float:
-        """Return for how long the client has taken nothing of what waits for it."""
-        return time.monotonic() - self._moved_at if self._unsent else 0.0
+        """Return for how long the client has read none of the data that waits for it."""
+        return time.monotonic() - self._progress_at if self._unsent else 0.0
 
     def cut_off(self) -> None:
-        """Drop what waits, with the connection."""
+        """Abort the connection, which drops the unsent data."""
         self.abort()
 
     # -- towards the protocol ------------------------------------------------------------------------------------------

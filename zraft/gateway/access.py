@@ -1,8 +1,8 @@
-"""Who may do what: which requests are let in, and how a request proves that it has a right.
+"""Access control: which requests the gateway lets in, and which user each of them belongs to.
 
 A gateway on a loopback address trusts everything on its host, except web pages of other origins. Elsewhere, `users`
-have passwords or certificates. With client certificates, a user whose name is the common name of the certificate
-needs no password.
+have passwords or certificates. With client certificates, a user whose name is the common name of the certificate needs
+no password.
 """
 
 import base64
@@ -34,20 +34,20 @@ OPEN_PATHS = frozenset(("/livez", "/readyz", "/health", "/version"))
 They only tell whether the gateway works.
 """
 ETCD_PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
-"""The paths of etcd's API. It refuses a request without a right by itself, in the words that its clients know."""
+"""The paths of etcd's API. That API checks rights itself, so that it can refuse with the errors that etcd uses."""
 _WITHOUT_DATA = (*OPEN_PATHS, "/metrics", "/status")
+"""Paths that reveal nothing of the store."""
 _PARTS_OF_PAGE = frozenset(page.FILES) - {"/"}
-"""Paths that are the same in every gateway, and that every origin may ask for.
+"""The static files of the live page. They are the same in every gateway, so every origin may request them.
 
-A browser names the origin when it loads the scripts of the page. Behind a proxy, that is one which the gateway
-may not know.
+A browser sends the origin when it loads the page's JavaScript. Behind a proxy, the gateway may not know that origin.
 """
 _USUAL_PORTS = {"http": ":80", "https": ":443"}
 """The ports that browsers leave out of an origin."""
 
 
 def needs(right: Right) -> Any:
-    """Return what a route has in its ``dependencies`` if it needs more than the right to read."""
+    """Return an item for the ``dependencies`` of a route that needs more than the right to read."""
 
     async def check(request: Request) -> None:  # A plain function would run in a thread.
         if request.state.user.right < right:
@@ -57,10 +57,10 @@ def needs(right: Right) -> Any:
 
 
 class AccessControl:
-    """Refuses requests of foreign origins, and finds out what right each other request has.
+    """ASGI middleware that refuses cross-site requests, and authenticates all others.
 
-    `names` are the gateway's host names. `url` is where browsers reach it, if that is known: a proxy passes on their
-    origin, but puts another host in their requests. By default, `logins` come from the file of users.
+    `names` are the gateway's host names. `url` is where browsers reach it, if that is known. It is needed because a
+    proxy passes on the browser's ``Origin``, but replaces ``Host``. By default, `logins` come from the users file.
     """
 
     def __init__(
@@ -84,7 +84,7 @@ class AccessControl:
             return
         headers = Headers(scope=scope)
         path = path_of(scope)
-        refusal = self._foreign(scope["method"], path, headers)
+        refusal = self._why_cross_site(scope["method"], path, headers)
         if refusal:
             await self._refusal(scope, 403, refusal)(scope, receive, send)
             return
@@ -97,8 +97,8 @@ class AccessControl:
             user = NOBODY
         scope["state"]["user"] = user
         if user.right is Right.NONE and path not in OPEN_PATHS and not path.startswith(ETCD_PREFIXES):
-            asks = {"WWW-Authenticate": 'Basic realm="zraft", charset="UTF-8"'}
-            await self._refusal(scope, 401, "name and password are missing or wrong", asks)(scope, receive, send)
+            challenge = {"WWW-Authenticate": 'Basic realm="zraft", charset="UTF-8"'}
+            await self._refusal(scope, 401, "name and password are missing or wrong", challenge)(scope, receive, send)
             return
         if user.prefixes and not self._is_within_prefixes(path):
             reason = f"the user {user.name} has prefixes, so it gets only its keys, the status and the metrics"
@@ -119,18 +119,18 @@ class AccessControl:
         return path.startswith((*ETCD_PREFIXES, "/kv/")) or path.removesuffix("/") in (*_WITHOUT_DATA, *others)
 
     def _refusal(self, scope: Scope, code: int, reason: str, headers: Mapping[str, str] | None = None) -> JSONResponse:
+        """Return the answer to a refused request, in the error format of the API that it was sent to."""
         is_enveloped = f"{path_of(scope)}/".startswith(f"{self._settings.variables.prefix}/v1/raft/")
         body = raft.refusal(self._settings, code, reason) if is_enveloped else {"error": reason}
         return JSONResponse(body, code, headers)
 
-    def _foreign(self, method: str, path: str, headers: Headers) -> str:
-        """Return why a request is refused that a page of another site may have sent; empty if it is not."""
+    def _why_cross_site(self, method: str, path: str, headers: Headers) -> str:
+        """Return the reason to refuse a request that a page of another site may have sent; empty for any other."""
         host = headers.get("host", "")
         origin = headers.get("origin")
-        is_of_etcd_client = (
-            origin is None and method == "POST" and path.startswith(ETCD_PREFIXES)
-        )  # A browser names one.
-        if path not in OPEN_PATHS and not is_of_etcd_client and not self._is_own(_without_port(host)):
+        # A browser would send an origin with a POST.
+        is_of_etcd_client = origin is None and method == "POST" and path.startswith(ETCD_PREFIXES)
+        if path not in OPEN_PATHS and not is_of_etcd_client and not self._is_own_host(_without_port(host)):
             return f"{host!r} is no name of this gateway; name it with --advertise"
         if origin is not None and path not in _PARTS_OF_PAGE and not self._is_own_origin(origin.lower(), host.lower()):
             return f"the origin {origin!r} is another site; if it is a proxy of this gateway, name it with --advertise"
@@ -142,8 +142,11 @@ class AccessControl:
     def _is_own_origin(self, origin: str, host: str) -> bool:
         return origin == self._origin or origin.partition("://")[2] == host
 
-    def _is_own(self, host: str) -> bool:
-        """Whether a request for this host is meant for this gateway. An address is: a foreign site has a name."""
+    def _is_own_host(self, host: str) -> bool:
+        """Return whether a request for `host` is meant for this gateway.
+
+        Any IP address counts, because a foreign site would have a name.
+        """
         if not host or host.lower().rstrip(".") in self._names:
             return True
         try:
@@ -153,6 +156,7 @@ class AccessControl:
         return True
 
     async def _user(self, headers: Headers, certificate: Any) -> User:
+        """Return the user of a token, a certificate or a password. Unlike ``Basic ...``, a token has no blank."""
         kind, blank, encoded = headers.get("authorization", "").partition(" ")
         user = self._logins.user_of(certificate, token="" if blank else kind)
         if user is not NOBODY or kind.lower() != "basic":
@@ -165,7 +169,7 @@ class AccessControl:
 
 
 def path_of(scope: Scope) -> str:
-    """Return the path of a request, without that at which a proxy shows the gateway."""
+    """Return the path of a request, without the root path under which a proxy serves the gateway."""
     return str(scope["path"].removeprefix(scope.get("root_path", "")))
 
 
@@ -188,7 +192,7 @@ def own_url(config: Config, settings: Settings) -> str | None:
 
 
 def check_protection(settings: Settings) -> None:
-    """Raise `ConfigError` if other hosts could use the gateway although the options protect it in no way."""
+    """Raise `ConfigError` if the TLS options are incomplete, or other hosts could use the gateway unprotected."""
     if (settings.certificate is None) != (settings.key is None):
         raise ConfigError("--cert and --key belong together; give both")
     if settings.client_ca is not None and settings.certificate is None:

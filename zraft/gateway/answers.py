@@ -1,4 +1,4 @@
-"""Holds the answers of HTTP/1.1 to the `budget`."""
+"""Applies the memory `budget` to the answers of HTTP/1.1."""
 
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -6,13 +6,14 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from zraft.gateway.budget import UNCOUNTED_BYTES, Budget, NoRoom, Room
 
 SLICE_BYTES = 64 << 10
-"""uvicorn takes the next slice when the client has the one before."""
+"""A long body is sent in slices of this size. uvicorn accepts a slice when the client has read the one before."""
 
 
 class Budgeted:
-    """Gives each request a `Room` in its state, and keeps a whole body in that until the client has it.
+    """ASGI middleware that reserves memory for the body of each answer, until the client has read it.
 
-    A route that sends its body in parts must look after its room itself.
+    The reservation is a `Room` in the state of the request. A route that sends its body in parts must manage that room
+    itself.
     """
 
     def __init__(self, app: ASGIApp, budget: Budget) -> None:
@@ -25,7 +26,7 @@ class Budgeted:
             await self._app(scope, receive, send)
             return
         room = scope["state"]["room"] = Room(self._budget, scope["state"]["connection"])
-        start: Message | None = None
+        start: Message | None = None  # Held back until the first part of the body, which may be refused.
 
         async def give(message: Message) -> None:
             nonlocal start
@@ -53,7 +54,7 @@ class Budgeted:
 
 
 def _refusal(scope: Scope, room: Room, size: int) -> JSONResponse | None:
-    """Take room for a body; return the answer in its place if there is none."""
+    """Reserve `size` bytes for a body, and return None. If they are not free, return the error to send instead."""
     room.is_final = scope["method"] not in ("GET", "HEAD")
     try:
         room.need(size)

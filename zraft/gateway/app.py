@@ -43,7 +43,9 @@ def create_app(settings: Settings, backend: Backend, credentials: Credentials) -
         redoc_url=None,
         dependencies=[Depends(require_body_within_limits)],
     )
-    app.state.backend, app.state.settings, app.state.logins = backend, settings, credentials.logins
+    app.state.backend = backend
+    app.state.settings = settings
+    app.state.logins = credentials.logins
     if variables.root_path:
         app.add_middleware(_under_root_path, root_path=variables.root_path)
     app.add_exception_handler(ZraftError, answer_error)

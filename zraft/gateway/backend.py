@@ -1,7 +1,6 @@
-"""The gateway's way to the cluster, for coroutines.
+"""Gives the gateway's coroutines access to the cluster.
 
-Commands and reads go through one `Client`, which finds the leader. Everything else that takes time runs in
-a few threads.
+Commands and reads go through one `Client`, which finds the leader. All other blocking calls run in a small thread pool.
 """
 
 import asyncio
@@ -28,7 +27,7 @@ THREADS = 8
 WAITING_MAX = 200
 """How many more of them may wait; others are refused at once."""
 FRESH_S = 0.2
-"""How old the status of a node may be that a request gets, and the history of the cluster."""
+"""How long the statuses of the nodes, and the history of the cluster, are cached."""
 Result = TypeVar("Result")
 Arguments = ParamSpec("Arguments")
 Statuses = dict[NodeId, Status | None]
@@ -50,12 +49,12 @@ class Backend:
         """For keys, leases and locks."""
         self._connections = Kept()
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="question", initializer=self._connections.use)
-        self._questions = 0
+        self._unfinished_calls = 0
         """How many calls of `run` are not finished."""
         self._statuses = Shared(self._ask_all, FRESH_S)
         self._own = Shared(self._ask_own, FRESH_S)
         self._shared: dict[str, Shared[Any]] = {}
-        """Other questions that many requests have at the same time."""
+        """The caches of `share`, by name."""
 
     def close(self) -> None:
         """Fail all requests in flight."""
@@ -78,17 +77,17 @@ class Backend:
         Unavailable
             Too many calls wait already.
         """
-        if self._questions >= THREADS + WAITING_MAX:
+        if self._unfinished_calls >= THREADS + WAITING_MAX:
             raise Unavailable("the gateway has too many requests in flight; try again")
-        self._questions += 1
+        self._unfinished_calls += 1
         try:
             call = functools.partial(function, *arguments, **named)
             return await asyncio.get_running_loop().run_in_executor(self._threads, call)
         finally:
-            self._questions -= 1
+            self._unfinished_calls -= 1
 
     async def share(self, name: str, ask: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
-        """Return the answer to the question `name`, which `ask` asks, or one that is not older than `FRESH_S`."""
+        """Return the result of `ask`. Callers with the same `name` share one result, for up to `FRESH_S`."""
         shared: Shared[Any] = self._shared.setdefault(name, Shared(ask, FRESH_S))
         answer: Result = await shared.answer()
         return answer
@@ -101,12 +100,13 @@ class Backend:
         return await self._statuses.answer(is_fresh=is_fresh)
 
     async def _ask_all(self) -> Statuses:
-        whole, answers = await self.run(ask_all, self.config)
+        """Ask all nodes for their status, and update `config` to the current members."""
+        latest, answers = await self.run(ask_all, self.config)
         leader = leading({name: status for name, status in answers.items() if status is not None})
-        if leader is not None and leader.members and not split_brain(answers):  # Others were removed.
+        if leader is not None and leader.members and not split_brain(answers):  # Leave out removed nodes.
             answers = {name: status for name, status in answers.items() if name in leader.members}
-        nodes = tuple(node for node in whole.nodes if node.id in answers or node.id == self.node)
-        self.config = msgspec.structs.replace(whole, nodes=nodes)
+        nodes = tuple(node for node in latest.nodes if node.id in answers or node.id == self.node)
+        self.config = msgspec.structs.replace(latest, nodes=nodes)
         return answers
 
     async def own_status(self, *, is_fresh: bool = False) -> Status:

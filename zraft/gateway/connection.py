@@ -1,7 +1,9 @@
-"""One connection of the gateway: HTTP/1.1, with limits that a slow or endless sender meets before it costs anything.
+"""One HTTP/1.1 connection of the gateway, with limits that stop a slow or endless sender early.
 
-uvicorn does the protocol, but limits neither the size of headers nor the time that they may take, and it loses the body
-of a request that offers another protocol. A connection that begins as HTTP/2 does is one of gRPC, and is passed on.
+uvicorn implements the protocol, but limits neither the size of headers nor the time that they may take. It also loses
+the body of a request that offers an upgrade to another protocol.
+
+A connection that begins with the preface of HTTP/2 is for gRPC, and is handed over to `Http2Server`.
 """
 
 import asyncio
@@ -16,7 +18,7 @@ from zraft.gateway.etcd.http2 import PREFACE, Http2Server
 HEADERS_BYTES_MAX = 64 << 10
 """Size of the first line, the headers and the trailers of a request, together."""
 HEADERS_S = 10.0
-"""How long they may take."""
+"""How long a client may take to send the headers."""
 _TOO_LONG = f"the headers have over {HEADERS_BYTES_MAX:,} bytes"
 _INVALID = "this is no valid request of HTTP/1.1"
 _ANSWERS = {
@@ -34,7 +36,7 @@ class Connection(HttpToolsProtocol):
         self._http2 = http2
         """None once it is clear that the connection speaks HTTP/1.1."""
         self._first = b""
-        """What has arrived until then."""
+        """The bytes that have arrived while the protocol is not clear yet."""
         self._timer: asyncio.TimerHandle | None = None
         """Runs until the headers of the next request are complete."""
         self._headers_bytes = 0
@@ -57,7 +59,7 @@ class Connection(HttpToolsProtocol):
         self._wait_for_headers()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Stop waiting."""
+        """Cancel the timeout for the headers."""
         self._stop_waiting()
         super().connection_lost(exc)
 
@@ -71,12 +73,12 @@ class Connection(HttpToolsProtocol):
                 self._stop_waiting()
                 self.connections.discard(self)
                 self._http2.take_over(cast(Accepted, self.transport), data)
-            if PREFACE.startswith(data[: len(PREFACE)]):
+            if PREFACE.startswith(data[: len(PREFACE)]):  # It was handed over, or may still turn out to be HTTP/2.
                 return
             self._http2 = None
             self._first = b""
-        is_between = self.cycle is None or self.cycle.response_complete
-        if is_between and self._timer is None:
+        is_between_requests = self.cycle is None or self.cycle.response_complete
+        if is_between_requests and self._timer is None:
             self._wait_for_headers()
         self._unset_keepalive_if_required()
         self._pending_bytes += len(data)
@@ -85,10 +87,10 @@ class Connection(HttpToolsProtocol):
             self._refuse(431, _TOO_LONG)
 
     def _parse(self, data: bytes) -> None:
-        """Have the parser call the methods below.
+        """Feed the parser, which calls the ``on_*`` methods below.
 
-        It stops behind the headers of a request that offers another protocol, as ``curl --http2`` and Java do with
-        ``Upgrade: h2c``. A new parser then gets the same request without the offer.
+        The parser stops after the headers of a request that offers another protocol, as ``curl --http2`` and Java do
+        with ``Upgrade: h2c``. A new parser then gets the same request without the offer.
         """
         while data and not self.transport.is_closing():
             try:
@@ -96,7 +98,7 @@ class Connection(HttpToolsProtocol):
                 data = b""
             except httptools.HttpParserUpgrade as stop:
                 method, version = self.parser.get_method(), self.parser.get_http_version().encode()
-                if method == b"CONNECT":  # It stops at this without any offer.
+                if method == b"CONNECT":  # The parser stops at CONNECT even without an offer.
                     self._refuse(400, _INVALID)
                 lines = [b"%b: %b\r\n" % header for header in self.headers if header[0] != b"upgrade"]
                 data = b"%b %b HTTP/%b\r\n%b\r\n%b" % (method, self.url, version, b"".join(lines), data[stop.args[0] :])
@@ -105,7 +107,7 @@ class Connection(HttpToolsProtocol):
                 self._refuse(400, _INVALID)
 
     def on_message_begin(self) -> None:
-        """Begin to count."""
+        """Start counting the headers of a new request."""
         self._headers_bytes = 0
         super().on_message_begin()
 

@@ -19,17 +19,17 @@ from zraft.gateway.users import read_users
 from zraft.named_files import is_special
 
 LOOK_S = 1.0
-"""How often to look at the files. A change counts once it has lasted so long, since a file may be half written."""
+"""How often the files are checked. A change counts once it has lasted so long, since a file may be half written."""
 
 
 class Credentials:
-    """Those of one gateway; raises `ConfigError` if a file is bad at the start."""
+    """The certificates and users of one gateway; raises `ConfigError` if a file is bad at the start."""
 
     def __init__(self, settings: Settings, config: Config) -> None:
         self._files: list[_Files] = []
         self.tls: Tls | None = None
-        if of_tls := [each for each in (settings.certificate, settings.key, settings.client_ca) if each is not None]:
-            self._files.append(_Files("certificates", of_tls, lambda: tls.load_again()))  # noqa: PLW0108 - made next
+        if tls_paths := [each for each in (settings.certificate, settings.key, settings.client_ca) if each is not None]:
+            self._files.append(_Files("certificates", tls_paths, lambda: tls.load_again()))  # noqa: PLW0108 - set next
             tls = self.tls = Tls(settings)
         if (users := settings.users) is not None:
             self._files.append(_Files("users", [users], lambda: self.logins.replace(read_users(users))))
@@ -41,7 +41,7 @@ class Credentials:
         return bool(self._files)
 
     def follow(self) -> None:
-        """Look at the files now, and again and again while the event loop runs."""
+        """Check the files for changes now, and then every `LOOK_S` while the event loop runs."""
         if self._files:
             asyncio.get_running_loop().call_later(LOOK_S, self.follow)
         for files in self._files:
@@ -65,20 +65,21 @@ class _Files:
         self._what = what
         self._paths = paths
         self._load = load
-        self._has_stream = any(map(is_special, paths))
-        self._read = self._seen = [*map(_state, paths)]
+        self._has_special_file = any(map(is_special, paths))
+        """Whether one of the files is a pipe or a device, which can be read only once."""
+        self._state_when_read = self._last_state = [*map(_state, paths)]
 
     def look(self) -> None:
-        """Read them if they have changed, and were the same at the last look."""
-        before = self._seen
-        self._seen = [*map(_state, self._paths)]
-        if self._read != self._seen == before and not self._has_stream:
+        """Reload the files if they have changed since they were read, but not since the previous check."""
+        before = self._last_state
+        self._last_state = [*map(_state, self._paths)]
+        if self._state_when_read != self._last_state == before and not self._has_special_file:
             self.read()
 
     def read(self) -> None:
         """Read them, and log the outcome."""
-        self._read = self._seen = [*map(_state, self._paths)]
-        if self._has_stream or any(map(is_special, self._paths)):
+        self._state_when_read = self._last_state = [*map(_state, self._paths)]
+        if self._has_special_file or any(map(is_special, self._paths)):
             logger.warning("keeps the old {}: a pipe or a device can be read only once; name a file", self._what)
             return
         try:
@@ -90,7 +91,7 @@ class _Files:
 
 
 def _state(path: Path) -> tuple[int, ...] | None:
-    """Return what differs after a file has changed, or a link leads to another."""
+    """Return a value that changes when the file does, or when a symbolic link points to another file."""
     try:
         found = os.stat(path)
     except OSError:  # Reading it tells why.

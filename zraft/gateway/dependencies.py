@@ -1,4 +1,4 @@
-"""What the functions of routes get from the application."""
+"""The FastAPI dependency that gives a route the `Backend`."""
 
 from typing import Annotated
 
@@ -13,4 +13,4 @@ async def _backend(request: Request) -> Backend:  # A plain function would run i
 
 
 Cluster = Annotated[Backend, Depends(_backend)]
-"""The type of a parameter that gets the way to the cluster."""
+"""The annotation for a parameter of a route that receives the `Backend`."""

@@ -1,4 +1,4 @@
-"""Limits of the bodies of requests: how large they are, and how long they take."""
+"""Limits the size of request bodies, and the time that a client may take to send one."""
 
 import asyncio
 from contextlib import suppress
@@ -17,15 +17,16 @@ BODY_S = 30.0
 """How long the body of a request may take."""
 
 
-_OF_CURL = b"application/x-www-form-urlencoded"
+_CURL_DEFAULT_TYPE = b"application/x-www-form-urlencoded"
 
 
 class Limits:
-    """Holds requests to these limits, and passes each on when it is complete.
+    """ASGI middleware that enforces these limits, and passes each request on when its body is complete.
 
-    So the time limit of an answer does not include the time that the client takes to send. It belongs behind
-    `access.AccessControl`, so that nothing is kept of a request that is refused there. An object without a type, or
-    with the one that curl names for all data, is taken as JSON.
+    So the timeout of an answer does not include the time that the client takes to send. This must run after
+    `access.AccessControl`, so that nothing is buffered for a request that is refused there.
+
+    A body that begins with ``{`` is treated as JSON if it has no content type, or the one that curl sends by default.
     """
 
     def __init__(self, app: ASGIApp) -> None:
@@ -40,23 +41,23 @@ class Limits:
         is_stranger = scope["state"].get("user") is NOBODY
         try:
             async with asyncio.timeout(BODY_S):
-                whole = await _whole(receive, STRANGER_BODY_BYTES_MAX if is_stranger else BODY_BYTES_MAX)
+                whole = await _read_body(receive, STRANGER_BODY_BYTES_MAX if is_stranger else BODY_BYTES_MAX)
         except TimeoutError:
             whole = HTTPException(408, f"the body was not complete after {BODY_S:g} s")
         except HTTPException as error:
             whole = error
         if whole is None:
-            return  # Half a request is not carried out, and nobody waits for an answer.
+            return  # Half a request is not carried out, and its client has gone.
 
         async def take() -> Message:
             nonlocal whole
             first = whole
             whole = None
             if isinstance(first, HTTPException):
-                raise first  # In the application, which answers it as its other errors.
-            return await receive() if first is None else first  # The second waits for the end of the connection.
+                raise first  # Raised inside the application, which answers it like its other errors.
+            return await receive() if first is None else first  # Later calls wait for the end of the connection.
 
-        is_untyped = dict(scope["headers"]).get(b"content-type", _OF_CURL).startswith(_OF_CURL)
+        is_untyped = dict(scope["headers"]).get(b"content-type", _CURL_DEFAULT_TYPE).startswith(_CURL_DEFAULT_TYPE)
         if is_untyped and isinstance(whole, dict) and whole.get("body", b"").lstrip().startswith(b"{"):
             others = [header for header in scope["headers"] if header[0] != b"content-type"]
             scope = {**scope, "headers": [*others, (b"content-type", b"application/json")]}
@@ -68,7 +69,7 @@ async def require_body_within_limits(request: Request) -> None:
     await request.body()
 
 
-async def _whole(receive: Receive, bytes_max: int) -> Message | None:
+async def _read_body(receive: Receive, bytes_max: int) -> Message | None:
     """Return the body of a request as one message; None if its sender has gone."""
     body = bytearray()
     while (message := await receive())["type"] == "http.request":
@@ -81,7 +82,7 @@ async def _whole(receive: Receive, bytes_max: int) -> Message | None:
 
 
 class Lingering:
-    """Reads and drops the rest of a body whose request is answered already, for up to `BODY_S`.
+    """ASGI middleware that reads and drops the rest of a body whose request is answered already, for up to `BODY_S`.
 
     Most clients look for the answer only when they have sent everything. If the connection were closed before, they
     would see a broken pipe in place of the refusal.

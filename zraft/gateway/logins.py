@@ -1,9 +1,11 @@
 """Authenticates users: by a certificate, a password, or a token that etcd's clients get for a password.
 
 Clients log in at one gateway and call all. So a token is not stored but signed, with the hash of the user's password
-and the gateway's key for the cluster. Gateways with the same file of users and the same secret accept each other's
-tokens, and a new password ends them. Who can read that file, and has that key or a cluster without encryption, could
-make a token; but they could ask the nodes without any gateway, too.
+and the gateway's key for the cluster. Gateways with the same users file and the same secret accept each other's tokens,
+and a new password revokes them.
+
+Forging a token needs that file, and also that key unless the cluster is unencrypted. With those, an attacker could ask
+the nodes directly too.
 """
 
 import hmac
@@ -17,9 +19,9 @@ from zraft.gateway.settings import Settings
 from zraft.gateway.users import ANYBODY, NOBODY, Passwords, User, read_users
 
 TOKEN_S = 3_600
-"""A token lasts this long from its making, and at each gateway from its last use there."""
+"""A token is valid for this long after it was issued, and at each gateway after its last use there."""
 _USED_MAX = 10_000
-"""Of how many tokens the last use is kept."""
+"""For how many tokens the time of the last use is kept."""
 
 
 class Logins:
@@ -35,7 +37,7 @@ class Logins:
         self.on_change: list[Callable[[], None]] = []
         """Called after the users have been replaced."""
         self._used: dict[str, float] = {}
-        """By token: when it was used last; the oldest first."""
+        """When each token was last used; the oldest first."""
 
     @classmethod
     def of(cls, settings: Settings, config: Config | None = None) -> "Logins":
@@ -52,14 +54,14 @@ class Logins:
         return self._users.keys()
 
     def replace(self, users: Mapping[str, User]) -> None:
-        """Go on with other users; there must be some."""
+        """Replace all users, and notify `on_change`. `users` must not be empty."""
         assert users, "without users, everybody could do everything"
         self._users = self.passwords.users = users
         for listener in self.on_change:
             listener()
 
     def present(self, user: User) -> User | None:
-        """Return what has become of a user; None if it was removed."""
+        """Return a user as the users file now defines it; None if it was removed."""
         return self._users.get(user.name) if user.name else user
 
     def user_of(self, certificate: Any, token: str = "") -> User:
@@ -75,14 +77,17 @@ class Logins:
         return self._token(name, int(time.time()))
 
     def _token(self, name: str, made_at: int) -> str:
+        """Return the token ``NAME_IN_HEX.TIME.SIGNATURE``."""
         text = f"{name.encode().hex()}.{made_at}"
         key = self._secret + self._users[name].hash.encode()
         return f"{text}.{hmac.digest(key, text.encode(), 'sha256').hex()}"
 
     def _owner(self, token: str) -> User | None:
+        """Return the user of a token, and record its use; None if the token is invalid or has expired."""
         try:
             encoded, seconds, _ = token.split(".")
-            name, made_at = bytes.fromhex(encoded).decode(), int(seconds)
+            name = bytes.fromhex(encoded).decode()
+            made_at = int(seconds)
         except ValueError:
             return None
         if name not in self._users or not token.isascii() or not hmac.compare_digest(token, self._token(name, made_at)):

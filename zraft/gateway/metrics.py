@@ -52,14 +52,14 @@ GRPC_CODES = {
 
 
 class Reading(NamedTuple):
-    """What a node has answered."""
+    """The data from which the metrics of one scrape are made."""
 
     status: Status | None
-    """None if it does not answer."""
+    """The node's status; None if it does not answer."""
     counters: Counters | None
-    """None also if its version does not count."""
+    """The node's counters; None if it does not answer, or its version has none."""
     differences: Sequence[Difference] | None = None
-    """Those of the whole cluster, since a gateway may speak for the leader alone; None if no node answers."""
+    """The divergences in the whole cluster, since a gateway may speak for the leader alone; None if no node answers."""
     voters: VoterCount | None = None
     """Which voters of the cluster are up; None if they cannot be asked."""
     certificates: Mapping[str, float] | None = None
@@ -184,6 +184,7 @@ def _from_voters(count: VoterCount) -> Iterator[Metric]:
 
 
 def _from_service(count: VoterCount) -> Iterator[Metric]:
+    """Yield the metrics of the job, and of the voters that could run it."""
     job = job_among(count)
     failure = reason_of(job) if job.severity is Severity.FAILING else ""
     text = "FAILING: whether the job, its check, its address or a cleanup fails, or no node can run it."
@@ -191,10 +192,10 @@ def _from_service(count: VoterCount) -> Iterator[Metric]:
     failing.add_metric([failure], bool(failure))
     # The lack of a leader and a stop have metrics and alerts of their own.
     is_degraded = job.severity is Severity.DEGRADED and job.cause not in (Cause.NO_LEADER, Cause.STOPPED)
-    doubt = reason_of(job) if is_degraded else ""
+    degradation = reason_of(job) if is_degraded else ""
     text = "DEGRADED: whether the job is not ready in time, or lacks an address, processes or a standby."
     degraded = GaugeMetricFamily("zraft_service_degraded", text, labels=["reason"])
-    degraded.add_metric([doubt], bool(doubt))
+    degraded.add_metric([degradation], bool(degradation))
     text = "Whether a fault keeps each voter from serving. Neither priority 0 nor a drained voter is unfit."
     unfit = GaugeMetricFamily("zraft_voter_unfit", text, labels=["voter", "reason"])
     drained = GaugeMetricFamily("zraft_voter_drained", "Whether each voter is drained.", labels=["voter"])
@@ -312,9 +313,9 @@ def _requests(counters: Counters) -> Iterator[Metric]:
 
 
 def _method(kind: str) -> tuple[str, str, str]:
-    """Return the labels of a kind of requests.
+    """Return the gRPC labels for a kind of request.
 
-    Watches have those of etcd's, which its alert on slow requests leaves out.
+    Watches get the same labels as in etcd, because etcd's alert on slow requests excludes those.
     """
     return ("bidi_stream", "etcdserverpb.Watch", "Watch") if kind == WATCH else ("unary", "zraft", kind)
 

@@ -31,14 +31,17 @@ from zraft.gateway.shared import Shared
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Outcome
 
-ETCD_SERVER, ETCD_CLUSTER = "3.5.30", "3.5.0"
-"""The version of etcd whose API is meant. Clients choose the prefix of their paths by it."""
+ETCD_SERVER = "3.5.30"
+"""The version of etcd that the gateway reports. Clients choose the prefix of their paths by it."""
+ETCD_CLUSTER = "3.5.0"
+"""The version that it reports for the whole cluster."""
 
 
 class Health:
-    """What is known of the node for which the gateway speaks.
+    """The health checks of the node for which the gateway speaks.
 
-    Each method returns what is wrong, as text; empty if nothing is. Callers at the same time share one question.
+    Each method returns what is wrong, as text; empty if nothing is. Concurrent callers share one request to the
+    cluster.
     """
 
     def __init__(self, backend: Backend, timeout_s: float) -> None:
@@ -62,6 +65,7 @@ class Health:
         return await self._limited(self._read)
 
     async def _limited(self, question: Shared[str]) -> str:
+        """Return the result of a check, or a text that says that it has timed out."""
         try:
             async with asyncio.timeout(self._timeout_s):
                 return await question.answer()
@@ -78,9 +82,9 @@ class Health:
         return min(map(trouble, answers), default="no node answers")  # An empty text is the smallest.
 
     async def _ask_read(self) -> str:
-        """Read at the node that was asked last. If that fails, look who answers, and read there.
+        """Read at the node that was used last. If that fails, find the node to use by its status, and read there.
 
-        To look takes half a second while any node is down.
+        The status is not asked first, because that takes half a second while any node is down.
         """
         try:
             if self._reader is not None and not await self._read_at(self._reader, TIMEOUT_S):
@@ -101,7 +105,10 @@ class Health:
         return await self._ask_writes(reply.leader) if reply.outcome == Outcome.DONE else f"{node}: {reply.message}"
 
     async def _ask_writes(self, leader: NodeId | None) -> str:
-        """Return why the leader can commit nothing, if it says so. Voters that get no further still confirm reads."""
+        """Return why the leader can commit nothing, if it reports that.
+
+        A read does not show this, because voters whose logs are stuck still confirm reads.
+        """
         config = self._backend.config
         known = [each.id for each in config.nodes if each.id == leader]
         answers = await self._backend.run(ask_statuses, config, known) if known else {}

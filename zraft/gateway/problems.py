@@ -1,4 +1,8 @@
-"""How errors become answers: the HTTP status of each, and routes that answer them in the envelope of their API."""
+"""Turns errors into HTTP answers.
+
+The *envelope* of an API is the JSON object in which it wraps its answers and errors. Each REST API has its own, and a
+subclass of `EnvelopeRoute` that produces it.
+"""
 
 import asyncio
 import inspect
@@ -36,7 +40,7 @@ _CODES: dict[type[ZraftError], int] = {
 }
 METHODS = ["GET", "HEAD", "OPTIONS", "POST", "PUT", "PATCH", "DELETE"]
 GRACE_S = 1.0
-"""A request that needs several answers of the cluster may take so much longer than one answer."""
+"""Added to the timeout for one answer of the cluster, since a request may need several."""
 
 
 def http_code(error: Exception) -> int:
@@ -64,7 +68,7 @@ class Problem(NamedTuple):
 
 
 class EnvelopeRoute(APIRoute):
-    """A route that answers errors in the envelope of its API, and within the time limit of the gateway.
+    """A route that answers errors in the envelope of its API, and within the timeout of the gateway.
 
     Its summary is the first line of the function's docstring.
     """

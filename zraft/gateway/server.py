@@ -42,8 +42,10 @@ KEEP_ALIVE_S = 75
 """How long an idle connection stays open."""
 ENDING_S = 2
 """How long requests in flight may take after the signal that ends the gateway."""
-CALLS_SHARE, STUCK_SHARE = 0.5, 0.75
-"""The shares of `ENDING_S` after which etcd calls get an error, and clients that delay the shutdown are cut off."""
+CALLS_SHARE = 0.5
+"""After this share of `ENDING_S`, the etcd calls in flight get an error."""
+STUCK_SHARE = 0.75
+"""After this share of `ENDING_S`, clients that delay the shutdown are cut off."""
 _TIME = "{time:YYYY-MM-DDTHH:mm:ss.SSS!UTC}Z "
 _LOG_LINE = "{level:<7} {message}"
 
@@ -91,6 +93,7 @@ class _Server(uvicorn.Server):
         await asyncio.gather(super().shutdown(sockets), self._http2.wait_ended())
 
     def _cut_off(self) -> None:
+        """Abort all HTTP/2 connections, and the HTTP/1.1 connections that wait for their clients."""
         self._http2.abort()
         for connection in [*self.server_state.connections]:
             if isinstance(connection, Connection) and connection.waits_for_client:
@@ -101,12 +104,13 @@ class _Server(uvicorn.Server):
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self.handle_exit, number, None)
-        if self._credentials.has_files:  # Otherwise SIGHUP ends it with its terminal, as any program.
+        if self._credentials.has_files:  # Otherwise SIGHUP ends the gateway when its terminal closes, as usual.
             loop.add_signal_handler(signal.SIGHUP, self._credentials.read_again)
         yield
 
 
 def _accept(connections: Connections, http2: Http2Server, tls: Tls | None, **of_uvicorn: Any) -> Accepted:
+    """Return the protocol for a new connection. uvicorn calls this in place of its own protocol class."""
     speak = functools.partial(Connection, http2=http2, **of_uvicorn)
     return Accepted(connections, speak) if tls is None else TlsConnection(connections, speak, tls)
 
@@ -123,7 +127,7 @@ def _to_journal(message: Any) -> None:
 
 
 def _set_up_log() -> None:
-    """Log to standard error. Of uvicorn only errors, since its warnings are about clients.
+    """Log to standard error. Leave out uvicorn's warnings, since they are about clients.
 
     A traceback must not show the values of variables, as it does by default: they hold the passwords and the
     data of requests.
@@ -158,9 +162,9 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None], listen
     connections = Connections()
     http2 = GrpcServer(api).http2
     names = own_names(config, settings)
-    own = own_url(config, settings)
+    advertised = own_url(config, settings)
     options = uvicorn.Config(
-        Lingering(AccessControl(Limits(Budgeted(EtcdJson(app, api), budget)), settings, names, own, logins)),
+        Lingering(AccessControl(Limits(Budgeted(EtcdJson(app, api), budget)), settings, names, advertised, logins)),
         loop="uvloop",
         http=functools.partial(_accept, connections, http2, credentials.tls),  # type: ignore[arg-type]
         ws="none",

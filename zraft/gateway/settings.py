@@ -20,18 +20,18 @@ class Settings(msgspec.Struct, frozen=True):
     advertise: str | None = None
     """The URL by which others reach this gateway; None for that of `host` and `port`.
 
-    Its host and its origin are the gateway's own.
+    Access control accepts requests for its host, and from its origin.
     """
     node: NodeId | None = None
     """The node for which it speaks; None for the leader."""
     certificate: Path | None = None
     key: Path | None = None
     client_ca: Path | None = None
-    """Certificate of the authority that signs the certificates of clients; they must have one then."""
+    """The certificate of the CA that signs client certificates. With this option, every client needs one."""
     users: Path | None = None
     """File with the names, rights and hashed passwords of users; see `users`."""
     insecure: bool = False
-    """Whether it may listen for other hosts although all their users can then do everything."""
+    """Whether the gateway may listen for other hosts without protection, although anyone there can do everything."""
     timeout_s: float = 5.0
     """How long the cluster may take for each request."""
     variables: ApiVariables = ApiVariables()

@@ -1,4 +1,4 @@
-"""Questions that many requests have at the same time: they are asked once."""
+"""Merges concurrent requests for the same information into one request to the cluster (also called single flight)."""
 
 import asyncio
 import time
@@ -9,7 +9,7 @@ Answer = TypeVar("Answer")
 
 
 class Shared(Generic[Answer]):
-    """Asks a question once for all callers that wait for its answer at the same time.
+    """Calls `ask` once for all callers that wait for its answer at the same time.
 
     Later callers get the same answer while it is at most `fresh_s` old.
     """

@@ -1,4 +1,4 @@
-"""What all answers need that are sent piece by piece."""
+"""The headers that all streamed answers need."""
 
 STREAM_HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 """The headers of a streamed answer.

@@ -13,8 +13,9 @@ from zraft.gateway.settings import Settings
 from zraft.named_files import by_name
 
 NEAR_S = 14 * 86_400
-"""A certificate that ends so soon gets a warning."""
+"""A certificate that expires within this time gets a warning."""
 REMIND_S = 86_400
+"""How often that warning is repeated."""
 LOG_AGAIN_S = 60.0
 """The time between two lines about handshakes that fail for the same reason."""
 _NO_TLS = "the client does not speak TLS; give it an https:// endpoint"
@@ -30,19 +31,23 @@ _MEANINGS = {
 }
 """By the reason that OpenSSL gives."""
 _BEFORE_VALIDITY = 3
+"""How many fields of a certificate come before its validity, apart from the optional version."""
 _LONG_FORM = 0x80
+"""In DER, a length byte with this bit gives the number of bytes that hold the length."""
 _EXPLICIT_VERSION = 0xA0
+"""The DER tag of the optional version."""
 _UTC_TIME = 0x17
+"""The DER tag of a time whose year has two digits."""
 
 
 class Tls:
-    """What new connections use; raises `ConfigError` if the files cannot be used.
+    """The TLS context for new connections; raises `ConfigError` if the files cannot be used.
 
     Attributes
     ----------
     ends : dict
-        When the certificates end, in seconds since 1970, by the name of their option. Of several authorities,
-        the last counts.
+        When the certificates expire, in seconds since 1970, by the name of their option. With several CAs, the latest
+        time counts.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -56,12 +61,12 @@ class Tls:
         """Use the files as they are now; raise `ConfigError`, and change nothing, if they are bad."""
         context, ends = _load(self._settings)
         for option, end in ends.items():
-            if end <= time.time() < self.ends.get(option, inf):
+            if end <= time.time() < self.ends.get(option, inf):  # An expired certificate must not replace a valid one.
                 raise ConfigError(self._about_end(option, end))
         self.context, self.ends, self._warned_at = context, ends, -inf
 
     def warn_of_ends(self) -> None:
-        """Log the certificates that end soon, once a day, and again when one has expired."""
+        """Log the certificates that expire soon, once a day, and again when one has expired."""
         now = time.time()
         near = {option: end for option, end in self.ends.items() if end < now + NEAR_S}
         if near and (now >= self._warned_at + REMIND_S or any(self._warned_at < end <= now for end in near.values())):
@@ -94,6 +99,7 @@ def _reason_of(error: ssl.SSLError) -> str:
 
 
 def _load(settings: Settings) -> tuple[ssl.SSLContext, dict[str, float]]:
+    """Return a new context, and the value for `Tls.ends`."""
     assert settings.certificate is not None, "the gateway has no TLS"
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.options |= ssl.OP_NO_RENEGOTIATION
@@ -129,7 +135,7 @@ def _refuse_passphrase() -> str:
 
 
 def _shown_by(context: ssl.SSLContext) -> bytes:
-    """Return the certificate that clients get, by a handshake in memory. The `ssl` module has no other way to it."""
+    """Return the certificate that clients get, by a handshake in memory. The `ssl` module offers no other way."""
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
     there = ssl.MemoryBIO()
@@ -146,10 +152,15 @@ def _shown_by(context: ssl.SSLContext) -> bytes:
 
 def _end_of(certificate: bytes) -> float:
     """Return ``notAfter`` of a certificate in DER that OpenSSL has accepted (RFC 5280, section 4.1)."""
-    fields = _items(_items(_items(certificate)[0][1])[0][1])
+    content = _items(certificate)[0][1]
+    to_be_signed = _items(content)[0][1]
+    fields = _items(to_be_signed)
     _, validity = fields[_BEFORE_VALIDITY + (fields[0][0] == _EXPLICIT_VERSION)]
     tag, text = _items(validity)[1]
-    century = b"" if tag != _UTC_TIME else b"19" if text >= b"50" else b"20"
+    if tag != _UTC_TIME:
+        century = b""
+    else:
+        century = b"19" if text >= b"50" else b"20"
     return datetime.strptime((century + text).decode(), "%Y%m%d%H%M%S%z").timestamp()
 
 

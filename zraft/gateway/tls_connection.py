@@ -1,7 +1,7 @@
 """A connection with TLS, on the memory interface of the `ssl` module.
 
-The TLS of the event loops would hide a connection until its handshake is complete, give it a buffer of 256 KiB, and end
-a failed handshake without the alert that tells the client why.
+The event loop's own TLS is not used. It would hide a connection until its handshake is complete, give it a buffer of
+256 KiB, and end a failed handshake without the alert that tells the client why.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from zraft.gateway.tls import Tls
 HANDSHAKE_S = 10.0
 """How long a handshake may take, from the accept on."""
 _SLICE_BYTES = 32 << 10
-"""The buffers of OpenSSL never shrink, so they get no more at a time."""
+"""OpenSSL gets at most this much at a time, because its buffers never shrink."""
 
 
 class TlsConnection(Accepted):
@@ -61,7 +61,7 @@ class TlsConnection(Accepted):
             self.close()
 
     def _decrypt(self, session: ssl.SSLObject, plain: list[bytes]) -> bool:
-        """Add all that has arrived to `plain`; return whether the client has said that it is all."""
+        """Append all that can be decrypted to `plain`; return whether the client has closed the TLS session."""
         with suppress(ssl.SSLWantReadError):
             if not self._is_open:
                 session.do_handshake()
@@ -81,7 +81,7 @@ class TlsConnection(Accepted):
             return
         self._has_failed = True
         self._tls.refused(self._peer, error)
-        self._socket.write_eof()  # To close would answer the client's next bytes with a reset, which hides the alert.
+        self._socket.write_eof()  # Closing would answer the client's next bytes with a reset, which hides the alert.
 
     def _flush(self) -> None:
         if self._outgoing.pending:
@@ -92,12 +92,12 @@ class TlsConnection(Accepted):
         return str((self._socket.get_extra_info("peername") or ("a client",))[0])
 
     def eof_received(self) -> None:
-        """Report a client that gives up a handshake. A probe of the port has begun none."""
+        """Log a client that abandons its handshake. A port probe sends nothing, and is not logged."""
         if self._session is not None and not (self._is_open or self._has_failed):
             self._tls.refused(self._peer, "the client has closed the connection; it may not trust --cert")
 
     def look(self, now: float) -> None:
-        """Also end a handshake that takes too long."""
+        """Check the timeouts, including that of the handshake."""
         if self._is_open or now < self._accepted_at + HANDSHAKE_S:
             super().look(now)
             return
@@ -122,9 +122,9 @@ class TlsConnection(Accepted):
         super().write(b"".join(encrypted))
 
     def close(self) -> None:
-        """Tell the client that this is all, and end the connection without waiting for its answer."""
+        """Send TLS's closing alert, and close the connection without waiting for the client's."""
         if self._session is not None and self._is_open and not self.is_closing():
-            with suppress(ssl.SSLError):  # It wants to read that answer.
+            with suppress(ssl.SSLError):  # `unwrap` raises because the client's alert has not arrived.
                 self._session.unwrap()
             self._flush()
         super().close()

@@ -27,8 +27,12 @@ from zraft.machines.kv import commands
 PASSWORD_BYTES_MAX = 1_024
 CHECKS_MAX = 20
 """How many different passwords may wait for their check: about a second of work."""
-_COST, _BLOCK, _PARALLEL = 1 << 14, 8, 1
-"""Parameters of scrypt: 16 MiB, and some 50 ms."""
+_COST = 1 << 14
+"""scrypt's N. With the next two parameters, a check takes 16 MiB and some 50 ms."""
+_BLOCK = 8
+"""scrypt's r."""
+_PARALLEL = 1
+"""scrypt's p."""
 _KNOWN_MAX = 1_000
 """How many verified passwords are cached, so that not every request spends 50 ms on the check.
 
@@ -60,12 +64,14 @@ class User(NamedTuple):
 
     @property
     def in_store(self) -> commands.User | None:
-        """How the nodes know it; None without a name that they can keep."""
+        """The user as the nodes record it; None if its name is empty or too long for them."""
         return commands.User(self.name, self.prefixes) if 0 < len(self.name) <= commands.USER_NAME_MAX else None
 
 
-NOBODY, ANYBODY = User(Right.NONE), User(Right.ADMINISTER)
-"""Who has not proved a name: at a gateway with users, and at one without."""
+NOBODY = User(Right.NONE)
+"""An unauthenticated client of a gateway with users."""
+ANYBODY = User(Right.ADMINISTER)
+"""Any client of a gateway without users."""
 
 
 def hash_password(password: str) -> str:
@@ -138,11 +144,11 @@ class Passwords:
         self._known: dict[bytes, None] = {}
         """Names and passwords that were right, as hashes."""
         self._checks: dict[bytes, asyncio.Task[User]] = {}
-        """The checks that run or wait, by the same hashes. All who give the same name and password share one."""
+        """The checks that run or wait, by the same hashes. Requests with the same name and password share one."""
         self._turn = asyncio.Lock()
 
     async def user_of(self, name: str, password: str) -> User:
-        """Return a user; `NOBODY` if name or password are wrong, which takes as long.
+        """Return the user; `NOBODY` if name or password are wrong. An unknown name takes as long as a known one.
 
         Raises
         ------
@@ -162,6 +168,7 @@ class Passwords:
         return present if found.hash == present.hash else NOBODY
 
     async def _check(self, user: User | None, password: str, seen: bytes) -> User:
+        """Verify a password, and cache a success under `seen`. An unknown user is checked against a dummy hash."""
         known = user or User(Right.NONE, f"scrypt${'0' * 32}${'0' * 64}")
         _, salt, expected = known.hash.split("$")
         try:

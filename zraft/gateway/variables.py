@@ -1,4 +1,7 @@
-"""The environment variables of older systems that set something of their HTTP interface, with the prefix ``ZRAFT_``."""
+"""Environment variables that configure the HTTP interface.
+
+They come from older systems that zraft replaces, and have the prefix ``ZRAFT_`` here.
+"""
 
 import re
 from collections.abc import Callable, Mapping
@@ -17,7 +20,7 @@ _PORT_MAX = 65_535
 
 
 class ApiVariables(msgspec.Struct, frozen=True):
-    """What these variables set, with their defaults there."""
+    """The values of these variables, with their defaults."""
 
     title: str = "zraft"
     """ZRAFT_FASTAPI_TITLE."""

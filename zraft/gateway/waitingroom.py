@@ -1,4 +1,7 @@
-"""What ``zraft gateway --wait`` serves until it has its configuration and its cluster: for what it waits."""
+"""A placeholder server for ``zraft gateway --wait``.
+
+Until the gateway has its configuration and its cluster, this tells clients what it is waiting for.
+"""
 
 import html
 import json
@@ -25,12 +28,12 @@ _TO_STRANGERS = "the gateway has no cluster yet; its log says why"
 
 
 class WaitingRoom(ThreadingHTTPServer):
-    """Answers at the gateway's socket while its block lasts. The socket stays open, so no client is refused afterwards.
+    """Serves the gateway's socket during a ``with`` block. The socket stays open, so no client is refused afterwards.
 
     Attributes
     ----------
     reason : str
-        For what the gateway waits. A gateway with users checks no password here, so it does not tell.
+        What the gateway waits for. A gateway with users hides this, because no password is checked here.
     """
 
     def __init__(self, listener: socket.socket, settings: Settings) -> None:
@@ -83,4 +86,4 @@ class _Handler(BaseHTTPRequestHandler):
     do_HEAD = do_POST = do_PUT = do_DELETE = do_GET
 
     def log_message(self, format: str, *arguments: Any) -> None:
-        """Log no request, as the gateway does."""
+        """Do nothing, since the gateway has no access log."""

@@ -14,7 +14,7 @@ _FIXES = {
 
 
 def alarms_in(member: Member, statuses: Collection[Status]) -> list[pb.AlarmMember]:
-    """Return the alarms of which these nodes tell. All share one store, so each member reports NOSPACE as its own."""
+    """Return the alarms that these statuses show. All share one store, so each member reports NOSPACE as its own."""
     differing = {node for each in statuses for difference in each.differences or () for node in difference.nodes}
     alarms = [pb.AlarmMember(memberID=member.id_of(node), alarm=pb.CORRUPT) for node in sorted(differing)]
     if max(statuses, key=lambda each: each.last_applied).store_is_full:

@@ -1,4 +1,4 @@
-"""What holds for every call, in both encodings: the right of its caller, the limits, and how errors become etcd's."""
+"""What applies to every etcd call, over gRPC and as JSON: rights, limits, deadlines, and the conversion of errors."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -30,8 +30,10 @@ METHODS = [
 ]
 REQUEST_BYTES_MAX = 1_572_864
 """The size of one request in protobuf's encoding, as in etcd."""
-CALLS_MAX, CALLS_BYTES_MAX = 10_000, 128 << 20
-"""How many calls may wait for the cluster, and the size of their requests together."""
+CALLS_MAX = 10_000
+"""How many calls may wait for the cluster."""
+CALLS_BYTES_MAX = 128 << 20
+"""The total size of their requests."""
 STREAMS_MAX = 10_000
 """How many streams may be open, including the calls that wait for a lock or an election."""
 SNAPSHOTS_MAX = 2
@@ -40,7 +42,7 @@ Result = TypeVar("Result")
 
 
 class Api:
-    """The API of one gateway; `budget` is that of its answers."""
+    """Carries out the etcd calls of one gateway; `budget` limits the memory of their answers."""
 
     def __init__(self, backend: Backend, settings: Settings, logins: Logins, budget: Budget) -> None:
         member = Member(backend, settings)
@@ -67,7 +69,7 @@ class Api:
     async def answer(self, call: Call, request: Message, size: int) -> type[Message]:
         """Carry out a call with one answer, whose request has this size; raise a `Failure` if it fails.
 
-        Return the kind of the answer. `Call.parts` then has the answer, and `Call.room` the room for it.
+        Return the type of the answer. `Call.parts` then has the encoded answer, and `Call.room` its reservation.
         """
         if size > REQUEST_BYTES_MAX:
             raise refusal(Code.INVALID_ARGUMENT, "request is too large")
@@ -88,9 +90,10 @@ class Api:
     async def _run(
         self, in_flight: "_InFlight", call: Call, work: Callable[..., Awaitable[Result]], *arguments: Any
     ) -> Result:
+        """Run `work` on behalf of the call's user, count it in `in_flight`, and convert its errors to a `Failure`."""
         task = in_flight.add(call)
         try:
-            if (outdated := self._why_outdated(call)) is not None:  # While its request was on its way.
+            if (outdated := self._why_outdated(call)) is not None:  # The user changed while the request arrived.
                 raise outdated
             if call.needs_leader and await self._leadership.is_missing():
                 raise no_leader()
@@ -110,7 +113,10 @@ class Api:
             in_flight.remove(task)
 
     def _why_outdated(self, call: Call) -> Failure | None:
-        """Return the error for a user whose line has changed. On "unavailable", clients begin again by themselves."""
+        """Return the error for a call whose user has changed in the users file; None if it has not.
+
+        The code is "unavailable" unless the user was removed, because clients retry on that by themselves.
+        """
         present = self.common.logins.present(call.user)
         if present == call.user:
             return None
@@ -125,7 +131,7 @@ class Api:
         )
 
     def end_streams(self) -> None:
-        """End all that could last for ever, with the error on which clients go on at another gateway."""
+        """End all calls that could last for ever, with the error that makes clients switch to another gateway."""
         self._streams.end()
 
     def end_calls(self) -> None:
@@ -138,7 +144,7 @@ class Api:
 
 
 async def _answer(call: Call, request: Message) -> type[Message]:
-    """Make the answer of a call. One that changes nothing is made again if it has found no room."""
+    """Build the answer of a call. If it does not fit into the budget, a read-only call waits and is repeated."""
     room = call.room
     method = call.method
     room.is_final = method.right > Right.READ
@@ -160,7 +166,7 @@ async def _answer(call: Call, request: Message) -> type[Message]:
 
 
 def within_deadline(call: Call, work: Awaitable[Result]) -> Awaitable[Result]:
-    """Return work that raises a `Failure` at the deadline of its call."""
+    """Wrap `work`, so that it raises a `Failure` at the deadline of its call."""
     return work if call.timeout_s is None else _limited(work, call.timeout_s)
 
 
@@ -181,7 +187,7 @@ class _InFlight:
         self._most = most
         self._calls: dict[asyncio.Task[Any], Call] = {}
         self._interrupted: dict[asyncio.Task[Any], list[Failure]] = {}
-        """Why each was cancelled by `interrupt`, once for each time."""
+        """For each task that `interrupt` has cancelled: one failure for each cancellation."""
         self._has_ended = False
 
     def add(self, call: Call) -> asyncio.Task[Any]:
@@ -201,13 +207,13 @@ class _InFlight:
         return failures[0] if 0 < len(failures) >= task.cancelling() else None
 
     def remove(self, task: asyncio.Task[Any]) -> None:
-        """Count its call no longer."""
+        """Stop counting the call of a task, and withdraw the cancellations by `interrupt`."""
         del self._calls[task]
         for _ in self._interrupted.pop(task, ()):
             task.uncancel()
 
     def interrupt(self, why: Callable[[Call], Failure | None]) -> None:
-        """End each call for which there is a failure."""
+        """Cancel each call for which `why` returns a failure."""
         for task, call in self._calls.items():
             if (failure := why(call)) is not None and task.cancel():
                 self._interrupted.setdefault(task, []).append(failure)

@@ -22,6 +22,7 @@ _LACKING = {
     "RoleGrantPermission": "role/grant",
     "RoleRevokePermission": "role/revoke",
 }
+"""The methods that are not implemented, with their JSON paths."""
 for _name, _path in _LACKING.items():
     service.lacks(_name, f"auth/{_path}", "users and their rights are lines in the file of zraft gateway --users")
 

@@ -26,12 +26,12 @@ _VALID = re.compile(rb"[A-Za-z0-9.:_\[\]-]+")
 
 
 class AuthorityFilter:
-    """Passes on what one client sends, whose frames begin after `preface_bytes`.
+    """Filters the bytes of one connection. Its frames begin after the first `preface_bytes`.
 
     Attributes
     ----------
     is_needless : bool
-        Whether all further bytes go to the library as they are.
+        Whether the filter has switched itself off, so that all further bytes go to libnghttp2 unchanged.
     """
 
     def __init__(self, preface_bytes: int) -> None:
@@ -44,7 +44,7 @@ class AuthorityFilter:
         self._encoder = hpack.Encoder()
 
     def filtered(self, data: bytes) -> bytes:
-        """Return the bytes for the library; raise `ValueError` if the connection cannot go on."""
+        """Return the bytes to pass to libnghttp2; raise `ValueError` if the connection cannot go on."""
         held = self._held
         passed = bytearray()
         held += data
@@ -59,7 +59,10 @@ class AuthorityFilter:
         return bytes(passed + held if self.is_needless else passed)
 
     def _take_frame(self, passed: bytearray) -> int:
-        """Look at the next frame. If it is rewritten, add the new one and return the size of the old one."""
+        """Examine the next frame. If it is rewritten, append the new one to `passed`, and return the old one's size.
+
+        Otherwise return 0: the frame is incomplete, or is to be passed on unchanged.
+        """
         if len(self._held) < _FRAME.size:
             return 0
         high, low, kind, flags, stream = _FRAME.unpack_from(self._held)
@@ -82,12 +85,14 @@ class AuthorityFilter:
         ]
         if valid == headers and not self._is_rewriting:
             return self._give_up()
-        # The library never gets the client's own table of headers. So all later requests are encoded anew too.
-        self._is_rewriting, block = True, self._encoder.encode(valid, huffman=False)
+        # libnghttp2 now lacks the client's HPACK table, so all later requests must be encoded again too.
+        block = self._encoder.encode(valid, huffman=False)
+        self._is_rewriting = True
         passed += _FRAME.pack(0, len(block), _HEADERS, flags, stream) + block
         return end
 
     def _give_up(self) -> int:
+        """Switch the filter off. That is impossible once a request has been rewritten."""
         if self._is_rewriting:
             raise ValueError("headers that cannot be rewritten")
         self.is_needless = True

@@ -9,8 +9,9 @@ from zraft.client.watches import Backlog
 from zraft.machines.kv.commands import Change
 
 BACKLOGS_BYTES_MAX = 128 << 20
+"""The total backlog counts as large above this size."""
 TIGHT_BYTES = 512 << 10
-"""The limit for each stream beyond that."""
+"""The limit for each stream while the total backlog is large."""
 
 
 class Backlogs:

@@ -20,7 +20,8 @@ async def list_members(call: Call, request: pb.MemberListRequest) -> pb.MemberLi
     """List the members, each with the URL of its gateway."""
     member = call.member
     found = await members(member, is_linearizable=request.linearizable)
-    if any(not each.clientURLs for each in found if each.name != member.node):  # Their own files may have it.
+    lacks_urls = any(not each.clientURLs for each in found if each.name != member.node)
+    if lacks_urls:  # A node's own configuration may have its URL.
         statuses = await member.backend.statuses()
         for each in found:
             if not each.clientURLs and (status := statuses.get(each.name)) is not None and status.http:
@@ -49,6 +50,8 @@ def _is_reachable(url: str, listed: pb.Member, member: Member, reached_at: str) 
 
 
 def _declare_change(name: str, instead: str) -> None:
+    """Declare a method that changes a member. It only tells the client what to do `instead`."""
+
     @service.method(f"Member{name}", f"cluster/member/{name.lower()}", pb.MemberRequest, Right.READ)
     async def refuse(call: Call, request: pb.MemberRequest) -> None:
         if request.ID and request.ID not in [each.ID for each in await members(call.member)]:
@@ -64,7 +67,7 @@ _declare_change("Promote", "use zraft member promote")
 async def members(member: Member, *, is_linearizable: bool = False) -> list[pb.Member]:
     """Return the members as the leader sees them.
 
-    Without a leader the configuration will do, unless `is_linearizable`.
+    Without a leader, return the configured nodes, unless `is_linearizable`.
     """
     backend = member.backend
     known = None

@@ -43,7 +43,7 @@ def unimplemented(instead: str) -> Failure:
 
 
 def no_leader() -> Failure:
-    """Return the error on which clients go to another member."""
+    """Return the error that makes clients switch to another member."""
     return refusal(Code.UNAVAILABLE, "no leader")
 
 
@@ -58,7 +58,7 @@ def too_many() -> Failure:
 
 
 _TIMED_OUT = Code.UNAVAILABLE, "request timed out"
-"""Also if the outcome is unknown: clients repeat only reads after it."""
+"""This is also used if the outcome is unknown. That is safe, because clients retry only reads after it."""
 _OF_ETCD: dict[type[errors.ZraftError], tuple[Code, str]] = {
     errors.Compacted: (Code.OUT_OF_RANGE, "mvcc: required revision has been compacted"),
     errors.FutureRevision: (Code.OUT_OF_RANGE, "mvcc: required revision is a future revision"),
@@ -83,7 +83,7 @@ _WITH_OWN_TEXT: dict[type[errors.ZraftError], Code] = {
 
 
 def failure_of(error: errors.ZraftError) -> Failure:
-    """Return what etcd says in place of an error of the cluster; zraft's own words where it has none."""
+    """Convert an error of the cluster to etcd's error for it. Where etcd has none, keep zraft's text."""
     for kind in type(error).__mro__:
         if kind in _OF_ETCD:
             return refusal(*_OF_ETCD[kind])

@@ -40,8 +40,11 @@ def entry_of(entry: KeyValue | None) -> pb.KeyValue | None:
 
 def fill_entry(message: pb.KeyValue, entry: KeyValue) -> pb.KeyValue:
     """Write an entry into a message, and return that. A message that is given to another one is copied."""
-    message.key, message.value, message.version = entry.key, entry.value, entry.version
-    message.create_revision, message.mod_revision = entry.create_revision, entry.mod_revision
+    message.key = entry.key
+    message.value = entry.value
+    message.version = entry.version
+    message.create_revision = entry.create_revision
+    message.mod_revision = entry.mod_revision
     if entry.lease:
         message.lease = entry.lease
     return message

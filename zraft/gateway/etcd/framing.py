@@ -13,10 +13,11 @@ from zraft.gateway.etcd.failures import Code, Failure, too_many
 from zraft.gateway.etcd.http2 import Headers, Overflow, Stream
 
 SILENCE_S = 30.0
-"""How long a client may send nothing of a request that it owes, or has begun."""
+"""How long a client may send nothing while the gateway waits for a required or partly received message."""
 _PREFIX = Struct(">BI")
 """Whether a message is compressed, and its length."""
 _WINDOWS = {b"gzip": 16 + zlib.MAX_WBITS, b"deflate": zlib.MAX_WBITS}
+"""zlib's ``wbits`` for each supported compression."""
 _TYPE = re.compile(rb"application/grpc(\+proto)?(;.*)?")
 _TIMEOUT = re.compile(rb"([0-9]{1,8})([HMSmun])")
 _UNITS = {b"H": 3_600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
@@ -28,7 +29,7 @@ _HEAD = (
 _OK = ((b"grpc-status", b"0"),)
 _UNQUOTED = "".join(chr(code) for code in range(0x20, 0x7F) if chr(code) != "%")
 _MESSAGE_MAX = 1_000
-"""Characters of the text of a status. Clients refuse long headers."""
+"""The text of a status is cut to this many characters, because clients refuse long headers."""
 
 
 def refusal_of(headers: dict[bytes, bytes]) -> Headers | None:
@@ -72,7 +73,7 @@ class Messages:
     async def read(self, *, is_owed: bool) -> bytes | None:
         """Return the next message, or None after the last; raise a `Failure` for a bad one.
 
-        The wait for its beginning has a timeout only if it `is_owed`.
+        `is_owed` says that the client must send a message. Only then does the wait for its first byte have a timeout.
         """
         stream = self._stream
         arrived = self._stream.arrived

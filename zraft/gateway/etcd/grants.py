@@ -13,7 +13,8 @@ from zraft.machines.kv.commands import UNKNOWN_COMMAND
 async def grant_lease(store: AsyncClient, user: User, seconds: int, number: int = 0) -> tuple[int, int]:
     """Create a lease that records its user; return its number and its time to live.
 
-    A cluster that is being upgraded cannot record a user. Only one with prefixes depends on that.
+    A cluster that is being upgraded cannot record a user. The lease is then created without one, unless the user has
+    prefixes: only such a user depends on the record.
     """
     number = number or _new_number()
     try:
@@ -27,5 +28,5 @@ async def grant_lease(store: AsyncClient, user: User, seconds: int, number: int 
 
 
 def _new_number() -> int:
-    """As in etcd the numbers rise, so that the keys of a lock are listed in the order of their leases."""
+    """Return a new lease id. As in etcd the ids rise, so that the keys of a lock sort in the order of their leases."""
     return (time.time_ns() // 1_000) << 11 | secrets.randbits(11)

@@ -1,6 +1,6 @@
 """The service ``grpc.health.v1.Health``, for load balancers and probes.
 
-It needs no right, as the paths of `probes` need none. The service with the empty name is that of ``/livez``: as in
+Like the paths of `probes`, it needs no right. The service with the empty name is the same check as ``/livez``. As in
 etcd, it does not depend on a quorum.
 """
 
@@ -13,7 +13,7 @@ from zraft.gateway.probes import Health
 from zraft.gateway.users import Right
 
 LOOK_S = 1.0
-"""How often a stream looks whether the answer has changed."""
+"""How often a stream checks whether the answer has changed."""
 _PROBES = {"": Health.alive, "livez": Health.alive, "readyz": Health.reads}
 
 service = Service("grpc.health.v1.Health")
@@ -30,10 +30,10 @@ async def check(call: Call, request: pb.HealthCheckRequest) -> pb.HealthCheckRes
 @service.method("Watch", "", pb.HealthCheckRequest, Right.NONE, Kind.STREAM)
 async def watch(call: Call, request: pb.HealthCheckRequest, send: Send) -> None:
     """Say the same, now and after each change."""
-    told = None
+    last_sent = None
     while True:
-        if (answer := await _answer(call, request.service)) != told:
-            await send(told := answer)
+        if (answer := await _answer(call, request.service)) != last_sent:
+            await send(last_sent := answer)
         await asyncio.sleep(LOOK_S)  # No node tells when it stops working.
 
 

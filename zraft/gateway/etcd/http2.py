@@ -1,6 +1,6 @@
 """HTTP/2 in the gateway's own event loop: connections, their streams, and their limits. Only this module imports ngh2.
 
-libnghttp2 has the protocol, and the limits for floods of frames. What this relies on, from the source of ngh2 0.3:
+libnghttp2 implements the protocol, and limits floods of frames. What this relies on, from the source of ngh2 0.3:
 
 * Only `receive_data` and `data_to_send` make events or close streams. So the events are handled right after each.
 * After `ConnectionClosed` or a fatal error, every method raises.
@@ -28,22 +28,26 @@ HEADERS_BYTES_MAX = 64 << 10
 ARRIVED_BYTES_MAX = 128 << 20
 """The size of all requests that have not been read yet."""
 RESETS = 5_000, 500
-"""How many streams a client may reset at once, and each second. Beyond that it is told to go away."""
-GREETING_S, IDLE_S = 10.0, 300.0
-"""How long the settings of a client may take, and how long it may have no stream."""
-QUIET_S, PING_S = 120.0, 60.0
-"""After how long a silent client gets a ping, and how long its answer may take."""
+"""How many streams a client may reset in a burst, and per second. Beyond that it gets a GOAWAY."""
+GREETING_S = 10.0
+"""How long a new client may take to send its SETTINGS."""
+IDLE_S = 300.0
+"""How long a connection may have no stream."""
+QUIET_S = 120.0
+"""A client that has sent nothing for this long gets a ping."""
+PING_S = 60.0
+"""How long the answer to that ping may take."""
 UNREAD_S = 180.0
-"""How long a client may take nothing from its connection."""
+"""How long a client may read nothing while data waits for it."""
 _CLEANUP_S = 0.5
-"""How long a cancelled call may take at the end of the gateway, to leave the queue of a lock."""
+"""How long a cancelled call may take at shutdown, so that it can leave the queue of a lock."""
 _STREAM_WINDOW = 128 << 10
 _CONNECTION_WINDOW = 1 << 30
 """More than twice the windows of all streams, so that a stream which is not read holds up no other."""
 _SLICE_BYTES = 64 << 10
 """So much is written at a time. After reading as much, a connection lets the others have their turn."""
-_IN_TURNS = ngh2.Priority(3, incremental=True)
-"""For a long answer. By default, the later streams of its connection would wait for its end."""
+_INTERLEAVED = ngh2.Priority(3, incremental=True)
+"""The priority of a long answer. By default, the later streams of its connection would wait for its end."""
 _ERRORS = ngh2.NGH2Error, ValueError
 """ngh2 raises the second for too many settings."""
 Headers = Sequence[tuple[bytes, bytes]]
@@ -69,17 +73,18 @@ class Http2Server:
         self.budget = budget
         self.connections: set[_Connection] = set()
         self.tasks: set[asyncio.Task[None]] = set()
-        """Those that were cancelled with their streams, until they have cleaned up."""
+        """The tasks that were cancelled with their streams, until they have cleaned up."""
         self.streams = 0
         self.arrived_bytes = 0
         self.has_shrunk = asyncio.Event()
         """Set when a connection ends."""
 
     def take_over(self, transport: Accepted, first: bytes) -> None:
-        """Take a connection from its protocol, with the bytes that have arrived."""
+        """Take a connection over from HTTP/1.1. `first` is what has arrived so far."""
         connection = _Connection(self, transport)
         transport.set_protocol(connection)
-        transport.unread_s, transport.on_look = UNREAD_S, connection.look
+        transport.unread_s = UNREAD_S
+        transport.on_look = connection.look
         connection.data_received(first)
 
     def go_away(self) -> None:
@@ -102,6 +107,8 @@ class Http2Server:
 
 
 class _Connection(asyncio.Protocol):
+    """One HTTP/2 connection: passes bytes between its transport and ngh2, and owns its streams."""
+
     def __init__(self, server: Http2Server, transport: Accepted) -> None:
         self.server = server
         self.transport = transport
@@ -111,11 +118,11 @@ class _Connection(asyncio.Protocol):
         self.certificate = transport.get_extra_info("peercert")
         self.streams: dict[int, Stream] = {}
         self.watched: set[Stream] = set()
-        """Those for which it matters when their answer has left."""
+        """The streams that must learn when their answer has been sent; see `Stream.check_sent`."""
         self._filter = AuthorityFilter(len(PREFACE))
         self._is_flush_due = False
         self._is_paused = False
-        self._has_greeted = False
+        self._has_settings = False
         self._has_pinged = False
         self._heard_at = self._busy_at = self._began_at = time.monotonic()
         limits = ngh2.Configuration(
@@ -172,17 +179,18 @@ class _Connection(asyncio.Protocol):
             elif type(event) is ngh2.TrailersReceived and event.stream_id in self.streams:
                 self.streams[event.stream_id].add(b"", has_ended=True)
             elif type(event) is ngh2.SettingsReceived:
-                self._has_greeted = True
+                self._has_settings = True
         return begun
 
     def _pass_on(self, event: ngh2.DataReceived) -> None:
+        """Give received data to its stream. If the stream has closed, only acknowledge the data."""
         if (stream := self.streams.get(event.stream_id)) is not None:
             stream.add(event.data, has_ended=event.end_stream)
         else:
             self.h2.acknowledge_received_data(len(event.data), event.stream_id)
 
     def order(self, method: Callable[..., object], *arguments: Any, **named: Any) -> None:
-        """Call a method of `h2`, and send what that makes with the rest of this turn of the loop."""
+        """Call a method of `h2`, and schedule a flush of the frames that it produces."""
         if self.transport.is_closing():
             return
         try:
@@ -220,12 +228,12 @@ class _Connection(asyncio.Protocol):
         self.flush_soon()
 
     def look(self, now: float) -> None:
-        """Check the time limits. That of a client which does not read is the transport's."""
+        """Check the timeouts. The transport checks the one for a client that does not read."""
         if self.streams:
             self._busy_at = now
         if self._is_paused:
             return
-        is_late = not self._has_greeted and now >= self._began_at + GREETING_S
+        is_late = not self._has_settings and now >= self._began_at + GREETING_S
         if is_late or now >= self._heard_at + QUIET_S + PING_S:
             self.abort()
         elif now >= self._busy_at + IDLE_S:
@@ -259,9 +267,9 @@ class Stream:
     Attributes
     ----------
     arrived : bytearray
-        What has arrived of the request, and was not consumed.
+        The bytes of the request that have arrived, and were not consumed yet.
     room : Room
-        Released when all that was sent has left, or the stream closes.
+        The answer's reservation in the memory budget. It is released when the answer is sent, or the stream closes.
     may_be_repeated : bool
         Whether a client that is cut off should simply begin again.
     """
@@ -283,10 +291,12 @@ class Stream:
         self._has_overflowed = False
         self._unacknowledged = 0
         self._unsent = 0
-        self._moved_at = 0.0
+        self._progress_at = 0.0
         """When `_unsent` last changed."""
         self._more: asyncio.Future[None] | None = None
+        """Wakes `fill` when more of the request arrives."""
         self._sent: asyncio.Future[None] | None = None
+        """Wakes `wait_sent`."""
         connection.server.streams += 1
 
     # -- the request ---------------------------------------------------------------------------------------------------
@@ -318,7 +328,7 @@ class Stream:
                 raise Overflow
             if self._has_ended:
                 return False
-            self._acknowledge(self._unacknowledged)  # All of it belongs to what is wanted.
+            self._acknowledge(self._unacknowledged)  # All that has arrived is part of the wanted bytes.
             self._more = self._connection.loop.create_future()
             async with asyncio.timeout(silence_s):
                 await self._more
@@ -339,7 +349,7 @@ class Stream:
 
     @property
     def unsent(self) -> int:
-        """How many bytes of the body have not left."""
+        """How many bytes of the body are still queued in ngh2."""
         return self._h2.queued_body_size(self._number)
 
     def send(self, headers: Headers, parts: Iterable[bytes]) -> None:
@@ -347,9 +357,10 @@ class Stream:
         if self.is_open:
             self._connection.order(self._send, headers, parts)
         if self.is_open and (unsent := self.unsent) > UNCOUNTED_BYTES:
-            self._unsent, self._moved_at = unsent, time.monotonic()
+            self._unsent = unsent
+            self._progress_at = time.monotonic()
             self._connection.watched.add(self)
-            self._connection.order(self._h2.set_stream_priority, self._number, _IN_TURNS, ignore_client_signal=True)
+            self._connection.order(self._h2.set_stream_priority, self._number, _INTERLEAVED, ignore_client_signal=True)
 
     def _send(self, headers: Headers, parts: Iterable[bytes]) -> None:
         if not self.has_answered:
@@ -359,7 +370,7 @@ class Stream:
             self._h2.send_data(self._number, part)
 
     async def wait_sent(self) -> None:
-        """Wait until the body has left, if more of it waits than needs no room."""
+        """Wait until the body is sent. Return at once if no more than `UNCOUNTED_BYTES` were queued."""
         if self._unsent:
             self._sent = self._connection.loop.create_future()
             await self._sent
@@ -382,10 +393,14 @@ class Stream:
             self._connection.order(self._h2.send_response, self._number, headers, end_stream=True)
 
     def check_sent(self, *, is_all_out: bool) -> None:
-        """Note how far the answer has left. `is_all_out` says that nothing but the windows holds anything back."""
+        """Record how much of the answer is sent, and reset a finished stream once all of it is.
+
+        `is_all_out` says that ngh2 has nothing more to send, except what flow control holds back.
+        """
         unsent = self.unsent
         if unsent < self._unsent:
-            self._unsent, self._moved_at = unsent, time.monotonic()
+            self._unsent = unsent
+            self._progress_at = time.monotonic()
             if not unsent:
                 self.room.release()
                 _wake(self._sent)
@@ -393,20 +408,20 @@ class Stream:
             return
         if not self._is_finished:
             self._connection.watched.discard(self)
-        elif is_all_out and not (self.has_answered and self._is_window_shut):  # That holds back the trailers too.
+        elif is_all_out and not (self.has_answered and self._is_window_closed):  # It would hold trailers back.
             self._reset(ngh2.ErrorCode.NO_ERROR)
 
     @property
-    def _is_window_shut(self) -> bool:
+    def _is_window_closed(self) -> bool:
         return min(self._h2.remote_window_size, self._h2.stream_remote_window_size(self._number)) <= 0
 
     def stalled_s(self) -> float:
-        """Return for how long the client has taken nothing of what waits for it."""
-        return time.monotonic() - self._moved_at if self._unsent else 0.0
+        """Return for how long the client has read none of the data that waits for it."""
+        return time.monotonic() - self._progress_at if self._unsent else 0.0
 
     def cut_off(self) -> None:
         """Reset the stream. Clients of gRPC take these codes for "unavailable" and "resource exhausted"."""
-        if self._connection.transport.stalled_s():  # The reset would not leave, and the answer would stay.
+        if self._connection.transport.stalled_s():  # The reset could not be sent, so the memory would stay in use.
             self._connection.abort()
         self._reset(ngh2.ErrorCode.REFUSED_STREAM if self.may_be_repeated else ngh2.ErrorCode.ENHANCE_YOUR_CALM)
 
@@ -416,7 +431,7 @@ class Stream:
             self.close()
 
     def close(self) -> None:
-        """Cancel its task, and count it no longer."""
+        """Cancel the stream's task, and release all that it holds."""
         if not self.is_open:
             return
         connection = self._connection

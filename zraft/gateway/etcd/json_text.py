@@ -1,6 +1,6 @@
-"""Writes a message as JSON in short pieces.
+"""Converts a protobuf message to JSON in short pieces.
 
-`json_format` is Python, and cannot pause, so it gets a long message part by part.
+`json_format` is slow Python code that cannot yield to the event loop. So a long message is converted part by part.
 """
 
 import json
@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 WHOLE_BYTES_MAX = 16 << 10
 """A message of this size is converted at once."""
 _ITEMS = 500
-"""So many items of a list are, if they are no messages."""
+"""How many items of a list of scalars are converted at once."""
 encode = json.JSONEncoder(separators=(",", ":")).encode
 
 
@@ -51,11 +51,12 @@ def pieces_of_parts(kind: type[Message], parts: list[bytes]) -> Iterator[str]:
 
 
 def _field(message: Message, field: FieldDescriptor, value: Any) -> Iterator[str]:
+    """Yield ``"name":value`` for one field of a message."""
     is_list = not isinstance(value, Message | bytes | str | int)
     if field.message_type is None and not is_list:
         yield text_of(type(message)(**{field.name: value}))[1:-1]
         return
-    yield f'"{field.name}":' + "[" * is_list
+    yield f'"{field.name}":' + ("[" if is_list else "")
     if not is_list:
         yield from pieces_of(value)
     elif field.message_type is not None:
@@ -63,8 +64,9 @@ def _field(message: Message, field: FieldDescriptor, value: Any) -> Iterator[str
     else:
         for at in range(0, len(value), _ITEMS):
             some = text_of(type(message)(**{field.name: value[at : at + _ITEMS]}))
-            yield "," * bool(at) + some.partition("[")[2].removesuffix("]}")
-    yield "]" * is_list
+            separator = "," if at else ""
+            yield separator + some.partition("[")[2].removesuffix("]}")
+    yield "]" if is_list else ""
 
 
 def _items(messages: Sequence[Message]) -> Iterator[str]:

@@ -49,9 +49,9 @@ _RELATIONS = {pb.Compare.EQUAL: "=", pb.Compare.GREATER: ">", pb.Compare.LESS: "
 _HEALTH = Range(b"health")
 """What ``etcdctl endpoint health`` reads. Other reads go to the leader, and succeed without the gateway's node."""
 FEW_OPERATIONS = 16
-"""With more, other calls have their turn between two answers of a transaction."""
+"""A transaction with more operations yields to the event loop after converting each result."""
 _NO_REVISION = (2, 1)
-"""Bounds between which nothing lies."""
+"""An empty range of revisions."""
 
 
 @service.method("Range", "kv/range", pb.RangeRequest, Right.READ)
@@ -85,7 +85,7 @@ async def put(call: Call, request: pb.PutRequest) -> pb.PutResponse:
     """Set a key."""
     member = call.member
     step = _put(request)
-    if not (step.lease or step.previous or step.keep_value or step.keep_lease):  # That costs a node less.
+    if not (step.lease or step.previous or step.keep_value or step.keep_lease):  # A plain put is cheaper.
         return pb.PutResponse(header=member.header(await member.store.kv.put(step.key, step.value)))
     result = await member.store.kv.transaction(then=[step])
     (written,) = result.results
@@ -224,6 +224,7 @@ def _writes(step: Step) -> bool:
 
 
 def _entries_in(result: TransactionResult) -> Iterator[list[KeyValue]]:
+    """Yield the entries that each operation of a transaction returns."""
     for each in result.results:
         if isinstance(each, TransactionResult):
             yield from _entries_in(each)
@@ -234,12 +235,13 @@ def _entries_in(result: TransactionResult) -> Iterator[list[KeyValue]]:
 
 
 async def _fill_range(answer: pb.RangeResponse, found: Found) -> None:
-    answer.more, answer.count = found.more, found.count
+    answer.more = found.more
+    answer.count = found.count
     await add_entries(answer.kvs, found.entries)
 
 
 async def _fill_transaction(answer: pb.TxnResponse, result: TransactionResult) -> None:
-    """Add the answer to each operation. Its header has only the revision, and that of a nested transaction nothing."""
+    """Add the answer to each operation. Its header has only the revision; a nested transaction's header is empty."""
     answer.succeeded = result.succeeded
     for each in result.results:
         step = answer.responses.add()
@@ -255,7 +257,8 @@ async def _fill_transaction(answer: pb.TxnResponse, result: TransactionResult) -
                 fill_entry(step.response_put.prev_kv, each.previous)
         else:
             removed = step.response_delete_range
-            removed.header.revision, removed.deleted = each.revision, each.count
+            removed.header.revision = each.revision
+            removed.deleted = each.count
             await add_entries(removed.prev_kvs, each.previous)
         if len(result.results) > FEW_OPERATIONS:
             await asyncio.sleep(0)

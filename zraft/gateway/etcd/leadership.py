@@ -1,7 +1,7 @@
-"""Whether the cluster has a leader, for the calls with the metadata ``hasleader``.
+"""Finds out whether the cluster has a leader, for the calls with the metadata ``hasleader``.
 
-A leader that answers a linearizable read settles that. Until one does, the gateway's node is asked for how long it
-has known none.
+A successful linearizable read proves that there is one. While that read is pending, the gateway asks its node for how
+long it has been without a leader.
 """
 
 import asyncio
@@ -18,18 +18,17 @@ from zraft.raft.types import Role
 from zraft.wire.requests import Status
 
 FRESH_S = 1.0
-"""For how long the answer of a leader counts, and how often the streams look for one."""
+"""For how long a successful read counts as proof, and how often the leader is checked for streams."""
 ASK_S = 0.05
-"""How long to wait for the leader before each question to the node."""
-CALL_TIMEOUTS, STREAM_TIMEOUTS = 1, 3
-"""After how many election timeouts without a leader a call is refused, and a stream ends.
-
-A usual failover is shorter.
-"""
+"""How long to wait for the read before each request for the node's status."""
+CALL_TIMEOUTS = 1
+"""After how many election timeouts without a leader a call is refused. A usual failover is shorter."""
+STREAM_TIMEOUTS = 3
+"""After how many a stream ends."""
 
 
 class Leadership:
-    """Looks for the leader, once for all calls. `on_loss` ends the streams that need one."""
+    """Checks for a leader, once for all calls. `on_loss` ends the streams that need one."""
 
     def __init__(self, backend: Backend, on_loss: Callable[[], None]) -> None:
         self._backend = backend
@@ -47,7 +46,7 @@ class Leadership:
 
     @contextmanager
     def needed(self) -> Iterator[None]:
-        """Look for the leader as long as any such block lasts."""
+        """Check for the leader periodically, as long as any such ``with`` block lasts."""
         self._streams += 1
         self._watching = self._watching or asyncio.create_task(self._watch())
         try:
@@ -60,16 +59,17 @@ class Leadership:
 
     async def _watch(self) -> None:
         while True:
-            await asyncio.sleep(FRESH_S)  # No node tells of a quorum that is lost.
+            await asyncio.sleep(FRESH_S)  # Nodes do not announce the loss of a quorum.
             if await self._is_missing(STREAM_TIMEOUTS):
                 self._on_loss()
 
     async def _is_missing(self, timeouts: int) -> bool:
-        patience_s = timeouts * self._backend.config.election.timeout_upper_ms / 1_000
+        """Return whether the read fails, or the node has had no leader for this many election timeouts."""
+        limit_s = timeouts * self._backend.config.election.timeout_upper_ms / 1_000
         answering = asyncio.create_task(self._answers.answer())
         try:
             while not (await asyncio.wait([answering], timeout=ASK_S))[0]:
-                if await self._missing_s() >= patience_s and not answering.done():
+                if await self._missing_s() >= limit_s and not answering.done():
                     return True
             return not answering.result()
         finally:
@@ -101,6 +101,8 @@ class Leadership:
         if not known or any(each.leader for each in known):
             self._missing_since = inf
             return 0.0
-        stood_s = max((each.role_s for each in known if each.role in (Role.PRE_CANDIDATE, Role.CANDIDATE)), default=0.0)
-        self._missing_since = min(self._missing_since, now - stood_s)
+        candidate_s = max(
+            (each.role_s for each in known if each.role in (Role.PRE_CANDIDATE, Role.CANDIDATE)), default=0.0
+        )
+        self._missing_since = min(self._missing_since, now - candidate_s)
         return now - self._missing_since

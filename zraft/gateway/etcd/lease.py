@@ -64,6 +64,7 @@ async def leases(call: Call, request: pb.Empty) -> pb.LeaseLeasesResponse:
 
 @contextmanager
 def _at_leader() -> Iterator[None]:
+    """Report an unavailable cluster as etcd's error "no leader"."""
     try:
         yield
     except Unavailable as error:

@@ -20,7 +20,7 @@ from zraft.gateway.users import User
 from zraft.machines.kv.commands import Read
 
 LEASE_S = 60
-"""The time of the lease for a client that names none."""
+"""The time to live of the lease that is created for a client that names none."""
 
 
 class QueueEntry(NamedTuple):
@@ -44,7 +44,7 @@ class LockQueues:
         self._calls: Counter[bytes] = Counter()
         """The number of waiting calls, by key.
 
-        A client that repeats its call has two for a moment, and the end of the first must leave the key.
+        A client that retries has two calls for a moment, and the end of the first must not remove the key.
         """
         self._told: set[bytes] = set()
         """The keys in `_calls` whose client has been told that it holds the lock."""
@@ -83,6 +83,7 @@ class LockQueues:
                 self._told.discard(key)
 
     async def _join(self, key: bytes, lease: int, value: bytes | None) -> QueueEntry:
+        """Create the client's key in the queue, or reuse the key of an earlier call."""
         kv = self._store.kv
         put = Put(key, value or b"", lease)
         result = await kv.transaction(when=[Compare(key, "create_revision", "=", 0)], then=[put], otherwise=[Get(key)])
@@ -96,6 +97,7 @@ class LockQueues:
         return QueueEntry(key, lease, entry.create_revision, result.revision, is_new=False)
 
     async def _until_removed(self, name: bytes, keys: set[bytes], first: int) -> None:
+        """Wait until one of `keys` is removed, in the revision `first` or later."""
         with suppress(Compacted):  # The caller looks again.
             async with self._store.kv.watch(prefix=name + b"/", start_revision=first, puts=False) as removals:
                 async for removal in removals:

@@ -60,7 +60,7 @@ async def status(call: Call, request: pb.Empty) -> pb.StatusResponse:
 
 @service.method("Alarm", "maintenance/alarm", pb.AlarmRequest, Right.READ)
 async def alarm(call: Call, request: pb.AlarmRequest) -> pb.AlarmResponse:
-    """List the alarms. To disarm one only says whether its cause has gone."""
+    """List the alarms. A request to disarm one only checks whether its cause has gone."""
     member = call.member
     found = []
     if request.action == pb.AlarmRequest.GET:
@@ -96,9 +96,9 @@ async def hash_keys(call: Call, request: pb.HashKVRequest) -> pb.HashKVResponse:
     member = call.member
     compacted = -1
     revision = await member.revision()
-    is_apart = any(member.node in each.nodes for each in (await member.status()).differences or ())
-    # A node that differs refuses reads. Its digest differs from all other hashes, as it should.
-    number = await _hash(member) if is_apart else await _hash_at(member, max(0, request.revision) or revision)
+    has_diverged = any(member.node in each.nodes for each in (await member.status()).differences or ())
+    # A diverged node refuses reads, so its digest is used. That differs from all other hashes, as it should.
+    number = await _hash(member) if has_diverged else await _hash_at(member, max(0, request.revision) or revision)
     try:
         await member.store.kv.read(Range(b"\0", revision=1, count_only=True))
     except Compacted as error:
@@ -174,7 +174,7 @@ async def _outlasting(fetching: asyncio.Task[int], held: ExitStack) -> int:
     try:
         return await asyncio.shield(fetching)
     except asyncio.CancelledError:
-        kept = held.pop_all()  # Nobody is left to tell of a failure.
+        kept = held.pop_all()  # The client has gone, so a failure of the fetch is ignored.
         asyncio.gather(fetching, return_exceptions=True).add_done_callback(lambda _: kept.close())
         raise
 

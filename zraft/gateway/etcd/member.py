@@ -27,14 +27,14 @@ def member_id(cluster_id: int, node: NodeId) -> int:
 
 
 class Member:
-    """What all services share.
+    """The etcd member that clients see: its id, the headers of its answers, and its ways to read the store.
 
     Attributes
     ----------
     store : AsyncClient
         For all that goes through the leader, and for watches.
     node : NodeId
-        The node for which it speaks. If that is the leader: the last one that it has seen.
+        The node for which it speaks. If it speaks for the leader, this is the last leader that it has seen.
     """
 
     def __init__(self, backend: Backend, settings: Settings) -> None:
@@ -44,7 +44,7 @@ class Member:
         self.node = backend.node or backend.config.nodes[0].id
         self._cluster_id = backend.config.cluster_id
         self._own = self.store
-        """For what the node says from its own state."""
+        """The client for reads from the node's own state."""
         if backend.node is not None:
             self._own = AsyncClient(backend.config, timeout_s=settings.timeout_s, node=backend.node)
         self._term = 1
@@ -77,8 +77,9 @@ class Member:
         return self.store.header or Header(0, 0)
 
     def meet(self, leader: NodeId, term: int) -> None:
-        """Note a term, and its leader if the gateway speaks for that."""
-        self.node, self._term = self.backend.node or leader, max(self._term, term)
+        """Record a term that was seen. If the gateway speaks for the leader, also record who that is."""
+        self.node = self.backend.node or leader
+        self._term = max(self._term, term)
 
     async def status(self) -> Status:
         """Return what the node says of itself now."""
@@ -87,16 +88,17 @@ class Member:
         return status
 
     async def read(self, query: Range) -> Found:
-        """Read one page of a range at the leader. So do the next two, in their own ways."""
+        """Read one page of a range at the leader."""
         return await _page(self.store, query, From.LEADER)
 
     async def read_own(self, query: Range) -> Found:
-        """Read from the node's own state, which needs no leader.
+        """Read one page from the node's own state, which needs no leader.
 
         A member of etcd has applied each write that it has answered. So a node that is behind this gateway gets a
         moment to catch up.
         """
-        answered = query.revision if query.revision and query.uncounted else self._newest.revision  # A later page.
+        is_later_page = query.revision and query.uncounted
+        answered = query.revision if is_later_page else self._newest.revision
         with suppress(FutureRevision):
             found = await _page(self._own, query, From.STALE)
             if found.revision >= answered:
@@ -107,11 +109,11 @@ class Member:
         return await _page(self._own, query, From.STALE)
 
     async def read_at_own(self, query: Range) -> Found:
-        """Read from the node once it has all that is committed; linearizable."""
+        """Read one page from the node, once it has applied all that is committed; linearizable."""
         return await _page(self._own, query, From.ANY)
 
     async def revision(self, query: Range = REVISION) -> int:
-        """Return the store's revision, by a query; without a leader, the one that any node has come to."""
+        """Return the store's revision, by sending `query`. Without a leader, return the revision of any node."""
         with suppress(TimeoutError, Unavailable):
             async with asyncio.timeout(LEADER_S):
                 return (await self.read(query)).revision
@@ -122,8 +124,8 @@ class Member:
         """Return the revision of the node; that needs only the role ``monitor`` of the gateway's key."""
         with suppress(AccessDenied):
             return await self.revision() if own.differences else (await self.read_own(REVISION)).revision
-        nothing = functools.partial(EMPTY_READ, source=From.STALE)
-        reply = (await self.backend.run(ask_nodes, self.backend.config, nothing, nodes=[own.node]))[own.node]
+        empty_read = functools.partial(EMPTY_READ, source=From.STALE)
+        reply = (await self.backend.run(ask_nodes, self.backend.config, empty_read, nodes=[own.node]))[own.node]
         if reply is None:
             raise Unavailable(f"{own.node} does not answer")
         return 0 if reply.header is None else reply.header.revision

@@ -39,7 +39,7 @@ class GrpcServer:
             stream.finish(refusal)
             return None
         try:
-            if self.http2.streams > CALLS_MAX + STREAMS_MAX:  # With those whose request or answer is on its way.
+            if self.http2.streams > CALLS_MAX + STREAMS_MAX:  # Includes calls that are in transit.
                 raise too_many()
             if (method := _BY_PATH.get(headers.get(b":path", b""))) is None:
                 raise Failure(Code.UNIMPLEMENTED, "Method not found!")
@@ -64,7 +64,7 @@ class GrpcServer:
         try:
             await within_deadline(call, self._carry_out(call, stream, messages))
         except Failure as error:
-            failure = Failure(error.code, error.message)  # Its traceback has the pages of the call.
+            failure = Failure(error.code, error.message)  # A copy, since the traceback keeps the call's pages alive.
         except Exception:  # noqa: BLE001 - the client must get a status, and not the text of the error
             logger.exception("{} has failed", call.method.name)
             failure = Failure(Code.INTERNAL, "zraft: internal error; see the log of the gateway")

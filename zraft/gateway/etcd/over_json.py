@@ -45,7 +45,7 @@ _OF_STREAM = [_JSON, *Headers(STREAM_HEADERS).raw]
 _BASE64 = re.compile(r"[A-Za-z0-9+/_\r\n-]*={0,2}[\r\n]*")
 _BLANKS = re.compile(r"[ \t\r\n]*")
 _REASON_MAX = 300
-"""The words of a parser quote the request, which can be long."""
+"""A parser's error is cut to this length, because it quotes the request, which can be long."""
 _decode = json.JSONDecoder().raw_decode
 
 
@@ -133,10 +133,10 @@ def _requests(method: Method, body: bytes) -> Iterator[Message]:
 
 
 def _check(document: object, kind: Any) -> int:
-    """Raise an error for what protobuf would drop in silence: bytes that are not base64, and unknown names of an enum.
+    """Raise an error for what protobuf would silently drop: bytes that are not base64, and unknown names of an enum.
 
-    Return the length of the longest list of messages, with those in them. Only a transaction has such lists, and one
-    that is too long is refused here, since to convert it would take seconds.
+    Return the length of the longest list of messages, counting nested lists too. Only a transaction has such lists.
+    One that is too long is refused here, since converting it would take seconds.
     """
     if not isinstance(document, dict):
         raise TypeError(f"a {kind.name} is a JSON object")
@@ -144,7 +144,11 @@ def _check(document: object, kind: Any) -> int:
     for name, given in document.items():
         field = kind.fields_by_name.get(name) or _by_json_name(kind, name)
         length = 0
-        for value in () if field is None or given is None else given if isinstance(given, list) else [given]:
+        if field is None or given is None:
+            values: Any = ()
+        else:
+            values = given if isinstance(given, list) else [given]
+        for value in values:
             if field.message_type is not None:
                 length += isinstance(given, list) + _check(value, field.message_type)
             elif field.type == field.TYPE_BYTES and not (isinstance(value, str) and _BASE64.fullmatch(value)):
@@ -164,6 +168,7 @@ def _by_json_name(kind: Descriptor, name: str) -> Any:
 
 
 async def _in_turn(requests: Iterator[Message]) -> AsyncIterator[Message]:
+    """Yield the requests, and let other tasks run after each."""
     for request in requests:
         yield request
         await asyncio.sleep(0)  # A body can have many thousands.

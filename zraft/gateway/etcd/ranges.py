@@ -1,7 +1,7 @@
-"""Reads a range of any size, page by page and within the budget.
+"""Reads a range of any size, page by page and within the memory budget.
 
-Each page is encoded at once, as an answer of its own with nothing but entries. In protobuf, messages in a row
-are one message.
+Each page is encoded at once, as a `RangeResponse` with nothing but entries. These parts can simply be concatenated,
+because protobuf merges consecutive messages into one.
 """
 
 import asyncio
@@ -16,12 +16,13 @@ from zraft.gateway.etcd.service import Call
 from zraft.machines.kv.commands import Found, KeyValue, Range
 
 PART_BYTES = 1 << 20
+"""A part of the answer ends when its values reach this size."""
 ATTEMPTS_MAX = 5
-"""How often a range begins, if its revision is compacted before its last page."""
+"""How often a read is attempted, if its revision is compacted before its last page."""
 UNSORTED_ENTRY_BYTES = 250
-"""What an entry takes beyond its size while it waits to be sorted."""
+"""The memory overhead of an entry while it waits to be sorted."""
 GUESS_BYTES_MAX = 24 << 20
-"""The first page tells how long a range is only if all values are alike."""
+"""The limit for the estimated size of a range. The estimate is right only if all values have similar sizes."""
 ReadPage = Callable[[Range], Awaitable[Found]]
 
 
@@ -46,6 +47,7 @@ async def read_range(call: Call, query: Range, read_page: ReadPage) -> Found:
 
 
 async def _read_rest(call: Call, pages: Pages, entries: list[KeyValue], read_page: ReadPage) -> Found:
+    """Read the pages after the first, which has these `entries`, and encode all into `Call.parts`."""
     size = 0
     count = 0
     unsorted: list[KeyValue] = []
@@ -55,6 +57,7 @@ async def _read_rest(call: Call, pages: Pages, entries: list[KeyValue], read_pag
         try:
             call.room.need(size)
         except NoRoom:
+            # Extrapolate from the entries so far, and add an eighth.
             guess = min(size * pages.count_max // max(1, count) * 9 // 8, GUESS_BYTES_MAX)
             raise NoRoom(guess if guess > size else 2 * size) from None
         if pages.is_unsorted:
@@ -71,7 +74,7 @@ async def _read_rest(call: Call, pages: Pages, entries: list[KeyValue], read_pag
 
 
 async def _next_page(call: Call, query: Range, read_page: ReadPage) -> Found:
-    """Return a later page. Each has the time of a call, or what is left until the caller's deadline."""
+    """Return a later page. Each gets the usual timeout; if the caller has a deadline, it is retried until then."""
     while True:
         try:
             return await read_page(query)

@@ -5,8 +5,10 @@ from typing import Any
 
 from zraft.gateway.etcd.service import Requests
 
-_COUNT_MAX, _BYTES_MAX = 64, 16 << 10
-"""A batch ends with the request that reaches one of these."""
+_COUNT_MAX = 64
+"""A batch ends when it has this many requests."""
+_BYTES_MAX = 16 << 10
+"""It also ends with the request that reaches this size."""
 
 
 class ReadAhead:
@@ -18,7 +20,9 @@ class ReadAhead:
         self._batch: list[Any] = []
         self._error: Exception | None = None
         self._has_news = asyncio.Event()
+        """Wakes `take` when there is a request or an error."""
         self._is_awaited = asyncio.Event()
+        """Wakes `fill`, which pauses after a full batch, when `take` wants more."""
 
     async def fill(self) -> None:
         """Read requests until the stream ends."""
@@ -35,7 +39,7 @@ class ReadAhead:
             self._has_news.set()
 
     async def take(self) -> list[Any]:
-        """Return the requests that have arrived; wait for the first, also after the end of the stream."""
+        """Return the requests that have arrived, waiting for at least one. After the last one, it waits for ever."""
         while not self._batch:
             if self._error is not None:
                 raise self._error

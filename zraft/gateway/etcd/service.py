@@ -1,4 +1,4 @@
-"""How a service declares its methods, once for both encodings."""
+"""How an etcd service declares its methods, once for both gRPC and JSON."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -31,7 +31,7 @@ class Common(NamedTuple):
     logins: Logins
     queues: LockQueues
     watches: set[AsyncWatch]
-    """Those of all streams."""
+    """The watches of all streams."""
     backlogs: Backlogs
     snapshots: asyncio.Semaphore
     """Held by each snapshot that is in flight."""
@@ -39,7 +39,7 @@ class Common(NamedTuple):
 
 
 class Call(NamedTuple):
-    """Who calls a method, and where."""
+    """The context of one call: its method, its user, and where its answer goes."""
 
     common: Common
     method: "Method"
@@ -51,6 +51,7 @@ class Call(NamedTuple):
     timeout_s: float | None
     """The time from its start to the caller's deadline."""
     room: Room
+    """The answer's reservation in the memory budget."""
     parts: list[bytes]
     """The encoded answer, if there is only one. A handler may put the pages of a range here, and return the rest."""
 
@@ -110,7 +111,7 @@ class Service:
         return add
 
     def lacks(self, name: str, paths: str, instead: str) -> None:
-        """Add a method that only says what to do instead."""
+        """Declare a method that is not implemented. Its error tells the client what to do `instead`."""
 
         @self.method(name, paths, pb.Empty, Right.READ)
         async def refuse(call: Call, request: pb.Empty) -> None:

@@ -1,6 +1,6 @@
 """The service Watch: one stream carries many watches.
 
-A client that has lost its stream goes on after the last revision that a message has named. So no message has a part of
+A client that has lost its stream resumes after the last revision that a message has named. So no message has a part of
 a revision, and none names a revision before all changes up to it have been sent.
 
 A client that does not read holds up `Send`. Its watches then pause together, and later get the rest from the history
@@ -66,7 +66,7 @@ async def await_watches(call: Call, revision: int) -> None:
             for each in [*call.common.watches]:
                 if each.lags_behind(revision):
                     with suppress(Unavailable, InvalidRequest, AccessDenied):  # Its own stream reports that.
-                        await each.progress()  # That brings the others as far.
+                        await each.progress()  # That advances the other watches too.
 
 
 class _Watch:
@@ -81,7 +81,7 @@ class _Watch:
         self._waits_until = request.start_revision if request.start_revision > created_at + 1 else 0
 
     def has_begun(self, revision: int) -> bool:
-        """Return False if it waits for a later revision. Told of this one, its client would go on too early."""
+        """Return False if the watch starts after `revision`. Told that revision, its client would resume too early."""
         return revision >= self._waits_until
 
 
@@ -93,13 +93,13 @@ class _Stream:
         self._all = call.common.watches
         self._send = send
         self._due: dict[_Watch, bool] = {}
-        """Those that have something to send, and whether that may be only their progress."""
+        """The watches that have something to send. True means that a progress notification is due."""
         self._has_due = asyncio.Event()
         self._watches: dict[int, _Watch] = {}
         self._numbers = count()
         self._backlog = StreamBacklog(call.common.backlogs)
         self._room = call.room
-        self._turn = asyncio.Lock()
+        self._send_lock = asyncio.Lock()
         """Held from taking changes until they are sent, and while a request is answered."""
 
     async def serve(self, batches: ReadAhead) -> None:
@@ -110,7 +110,7 @@ class _Stream:
                     await self._create_all([each.create_request for each in run])
                     continue
                 for request in run:
-                    async with self._turn:
+                    async with self._send_lock:
                         await self._answer(request)
 
     async def close(self) -> None:
@@ -134,21 +134,21 @@ class _Stream:
         reads = (Range(*_range_of(each), count_only=True, uncounted=True) for each in requests)
         revisions = await asyncio.gather(*map(self._member.revision, reads), return_exceptions=True)
         for request, revision in zip(requests, revisions, strict=True):
-            async with self._turn:
+            async with self._send_lock:
                 await self._create(request, revision)
 
     async def _create(self, request: pb.WatchCreateRequest, revision: int | BaseException) -> None:
         try:
             if isinstance(revision, BaseException):
                 raise revision
-            revision = max(revision, self._member.header().revision)  # That of the batch may be compacted by now.
+            revision = max(revision, self._member.header().revision)  # The one read may be compacted by now.
             made = await self._begin(request, revision)
         except (_Refused, InvalidRequest, AccessDenied) as refused:
             answer = pb.WatchResponse(header=self._member.header(), watch_id=NO_WATCH, created=True, canceled=True)
             answer.cancel_reason = _reason(refused)
         else:
             answer = pb.WatchResponse(header=self._member.header(revision), watch_id=made.number, created=True)
-            made.changes.on_news = partial(self._mark, made)
+            made.changes.on_news = partial(self._mark_due, made)
             self._await_more(made, has_sent=True)
         await self._send(answer)
 
@@ -195,29 +195,31 @@ class _Stream:
             gone.timer.cancel()
         await gone.changes.close()
 
-    def _mark(self, own: _Watch, is_quiet: bool = False) -> None:
+    def _mark_due(self, own: _Watch, is_quiet: bool = False) -> None:
         self._due[own] = is_quiet or self._due.get(own, False)
         self._has_due.set()
 
     def _await_more(self, own: _Watch, *, has_sent: bool) -> None:
+        """Mark a watch as due if it has more changes. After a message, restart its timer for ``progress_notify``."""
         if own.changes.has_news:
-            self._mark(own)
+            self._mark_due(own)
         if has_sent and own.request.progress_notify:
             if own.timer is not None:
                 own.timer.cancel()
-            own.timer = asyncio.get_running_loop().call_later(NOTIFY_S, self._mark, own, True)
+            own.timer = asyncio.get_running_loop().call_later(NOTIFY_S, self._mark_due, own, True)
 
     async def follow(self) -> None:
         """Send the changes of all watches; never returns. What arrives together is sent in one turn of the loop."""
         while True:
             await self._has_due.wait()
-            async with self._turn:
+            async with self._send_lock:
                 self._has_due.clear()
                 for own in [*self._due]:
                     await self._send_news(own, is_quiet=self._due.pop(own))
             await asyncio.sleep(0)
 
     async def _send_news(self, own: _Watch, *, is_quiet: bool) -> None:
+        """Send the changes of a watch. With `is_quiet`, send a progress notification even if there are none."""
         try:
             taken = await own.changes.take_revisions()
         except (Compacted, AccessDenied) as error:
@@ -245,7 +247,7 @@ class _Stream:
             return
         for each in watches:
             if await self._send_until(each, revision) < revision:
-                await each.changes.progress()  # That brings the others as far.
+                await each.changes.progress()  # That advances the other watches too.
                 if await self._send_until(each, revision) < revision:
                     return
         await self._send(pb.WatchResponse(header=self._member.header(revision), watch_id=NO_WATCH))
@@ -299,6 +301,7 @@ def _size(changes: list[Change]) -> int:
 
 
 def _fragments(changes: list[Change]) -> Iterator[list[Change]]:
+    """Split changes into parts of at most `FRAGMENT_BYTES`; a larger change is a part of its own."""
     part: list[Change] = []
     size = 0
     for change in changes:

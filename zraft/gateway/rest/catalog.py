@@ -415,9 +415,11 @@ async def _revision(backend: Backend, timestamp: float | str | None) -> int:
     events = backend.client.catalog.submit_events
     later = await backend.result(events(time_ms))
     if later:
+        # The revision before the first later event is the answer only if its own event is still known.
         before = later[0].revision - 1
         event = await _event_after(backend, before - 1) if before else None
         return before if event is not None and event.revision == before else 0
+    # Nothing has changed since then, so the newest event has the answer. Try the last day first, which is shorter.
     earlier = await backend.result(events(max(0, time_ms - DAY_MS))) or await backend.result(events())
     return earlier[-1].revision if earlier else 0
 

@@ -1,4 +1,4 @@
-"""Nodes, positions, elections, leaders and logs, as a proxy before an escort simulation shows them.
+"""The REST API of the escort demo: nodes, their positions, elections, leaders and logs.
 
 Each answer has a status, data, and a message in words. Without a leader, an answer has what the nodes that answer know,
 and the message says that it is not confirmed.
@@ -31,10 +31,12 @@ from zraft.text import iso, spoken
 from zraft.wire.names import present
 from zraft.wire.requests import From, Status
 
-LOG_ENTRIES, LOG_ENTRIES_MAX = 100, 500
-"""How many entries of each log are shown; by default, and at most."""
+LOG_ENTRIES = 100
+"""How many entries of each log are shown by default."""
+LOG_ENTRIES_MAX = 500
+"""How many are shown at most."""
 PATIENCE = 0.4
-"""The part of the time limit that each question about the history can take: one is to all nodes, one to the leader."""
+"""The share of the timeout for each request about the history. One goes to all nodes, and one to the leader."""
 Result = TypeVar("Result")
 
 
@@ -190,6 +192,7 @@ def _full(
 
 
 def _heard(answers: Mapping[NodeId, Status | None]) -> str:
+    """Return a message that names the nodes that do not answer."""
     silent = [node for node, status in answers.items() if status is None]
     return f"no answer from {', '.join(silent)}" if silent else "all nodes answer"
 
@@ -240,8 +243,8 @@ def _host_and_port(endpoint: str) -> tuple[str | None, int | None]:
 async def _same_origin(request: Request) -> None:
     """Refuse a GET request that the page of another site has caused, as by an image or a link.
 
-    Over plain HTTP to another host, a browser does not say which site that was, so it is refused whatever has
-    caused it. A page can leave out the referrer and choose ``Accept``, but it can neither rename the browser nor
+    Over plain HTTP to another host, a browser does not say which site that was, so every request of a browser is
+    refused. A page can leave out the referrer and choose ``Accept``, but it can neither rename the browser nor
     remove its languages.
     """
     headers = request.headers
@@ -289,7 +292,7 @@ async def list_leaders(backend: Cluster, term: OneTerm = None) -> Envelope:
 
 
 class _Hurried:
-    """A client that gives up early, so that a request that asks several times is answered within the time limit."""
+    """A client that gives up early, so that a request that asks several times is answered within the timeout."""
 
     def __init__(self, client: Client) -> None:
         self._caller = client._caller

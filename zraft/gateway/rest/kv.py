@@ -1,6 +1,6 @@
 """``/kv/KEY``: one key of the store, with its value as the plain body.
 
-Whoever may write chooses what a value is. So no answer here has a type that a browser would run or lay out.
+Any user with the right to write controls the values. So no answer has a type that a browser would run or render.
 """
 
 from typing import Any
@@ -140,7 +140,7 @@ def key_of(request: Request) -> bytes:
 
 
 async def _value_of(request: Request) -> bytes:
-    """Return the body, unless it is something else than the whole value."""
+    """Return the body, unless it is only a part of the value."""
     if "content-range" in request.headers:
         raise InvalidRequest("a part of a value cannot be set; send all of it, without Content-Range")
     return await request.body()

@@ -24,17 +24,17 @@ def tag_of(revision: int) -> str:
 
 
 class Tags(NamedTuple):
-    """What one of the headers names."""
+    """The entity tags in one of the two headers."""
 
     revisions: frozenset[int] | None
     """None for ``*``, which is any revision."""
 
     def match(self, revision: int) -> bool:
-        """Return whether they name a key with this mod revision, which is 0 if there is no such key."""
+        """Return whether the tags match a key with this mod revision, which is 0 if there is no such key."""
         return revision > 0 if self.revisions is None else revision in self.revisions
 
     def mismatch(self, key: bytes) -> list[Compare]:
-        """Return conditions that all hold exactly if they do not name the key."""
+        """Return conditions that all hold exactly if the tags do not match the key."""
         if self.revisions is None:
             return [Compare(key, "mod_revision", "=", 0)]
         return [Compare(key, "mod_revision", "!=", revision) for revision in sorted(self.revisions)]

@@ -1,6 +1,6 @@
-"""What the page asks for while it shows that: the logs of the nodes, keys, locks, writes a second, and the escort.
+"""The routes that the live page polls for the view that is open: logs, keys, locks, write rate, and the escort.
 
-These routes are the page's own, as ``/live`` is. Programs use `rest.kv`.
+Like ``/live``, these routes are only for the page. Programs use `rest.kv`.
 """
 
 import asyncio

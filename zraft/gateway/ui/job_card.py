@@ -35,9 +35,11 @@ class NewestRun:
 
     def __init__(self) -> None:
         self._run: tuple[Term, int, NodeId] = 0, 0, ""
+        """The term, the number and the node of the newest run."""
         self._lines: dict[tuple[int, int], Line] = {}
+        """Its lines, by their time and the number of their event."""
         self.file = ""
-        """What the guard has started; empty for a sample script."""
+        """What the guard has started; empty for a bundled sample hook."""
 
     def add(self, event: Event, body: object) -> None:
         """Take in an event of any kind."""
@@ -62,12 +64,12 @@ class NewestRun:
 
 
 class NodeJob(NamedTuple):
-    """What one process of a node has answered."""
+    """What one process of a node has reported about the job."""
 
     node: NodeId
     boot_id: str
     script: Hook | None
-    """None without a job, or if the gateway's key may not see the settings."""
+    """Its leader hook; None without a job, or if the gateway's key may not see the settings."""
     events: list[Event]
 
 
@@ -78,8 +80,9 @@ class JobReader:
         self._config = config
         self._executor = executor
         self._read: dict[NodeId, str] = {}
-        """The process of each node that has answered."""
+        """For each node, the boot id of the process that has answered."""
         self._wanted: dict[NodeId, str] = {}
+        """For each node with a job, the boot id in its newest status since the last `take`."""
         self._answers: Future[list[NodeJob]] | None = None
 
     def add(self, event: Event) -> None:

@@ -22,14 +22,16 @@ from zraft.text import size_text
 
 ROWS = 25
 """How many keys are shown at a time."""
-TEXT_BYTES, BINARY_BYTES = 240, 24
-"""How much of a value is shown."""
+TEXT_BYTES = 240
+"""How much of a text value is shown."""
+BINARY_BYTES = 24
+"""How much of a binary value is shown."""
 DECODED_BYTES_MAX = 256 * 1_024
 """A longer value is not tried as msgpack: the event loop would wait for that."""
 READ_BYTES = commands.PAGE_BYTES_MAX
-"""After values of this size, a request reads no further ones. The page asks again for the others."""
+"""A request stops reading values when their total reaches this size. The page asks again for the rest."""
 KEPT_MAX = 2_000
-"""Of how many values the beginning is kept."""
+"""For how many values the beginning is cached."""
 _CONTROL = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f]")
 _ESCAPE = re.compile(
     r"\\(?:x(?P<byte>[0-9a-fA-F]{2})|[\\nrt]|u(?![dD][89a-fA-F])[0-9a-fA-F]{4}|U00(?:0[1-9a-fA-F]|10)[0-9a-fA-F]{4})"
@@ -37,7 +39,7 @@ _ESCAPE = re.compile(
 
 
 class _Shown(NamedTuple):
-    """What is kept of a value."""
+    """The cached beginning of a value, with its mod revision."""
 
     revision: int
     value: dict[str, Any] | None
@@ -52,7 +54,7 @@ class KeyList:
     def __init__(self, store: AsyncClient) -> None:
         self._store = store
         self._kept: OrderedDict[bytes, _Shown] = OrderedDict()
-        """By key; last the one that was shown last."""
+        """The cache, by key; the least recently shown first."""
 
     async def page(self, prefix: bytes, start: bytes, *, back: bool) -> dict[str, Any]:
         """Return the keys from `start` on, how many there are, and how many come before them.
@@ -81,13 +83,13 @@ class KeyList:
         }
 
     async def _rows(self, listed: list[KeyValue]) -> list[dict[str, Any]]:
-        """Return the rows of entries that were read without their values. A row has no value if that must wait."""
+        """Return the rows of entries that were read without their values. Past `READ_BYTES`, rows get no value."""
         entries = {entry.key: entry for entry in listed}
         shown = {key: self._kept.get(key, _UNREAD) for key in entries}
         missing = [entry for entry in listed if shown[entry.key].revision != entry.mod_revision]
         read_bytes = 0
         while missing and read_bytes < READ_BYTES:
-            # The one that has waited longest is first, or a long value that changes often would keep out all after it.
+            # Begin with the stalest key. Otherwise a long value that changes often would starve the keys after it.
             first = min(missing, key=lambda entry: shown[entry.key].revision).key
             oldest = min(entry.mod_revision for entry in missing)
             query = Range(first, missing[-1].key + b"\0", limit=ROWS, uncounted=True, changed=(oldest, 0))
@@ -131,7 +133,7 @@ def beginning(value: bytes) -> dict[str, Any]:
     except UnicodeDecodeError:
         text = None
     if text is not None and not _CONTROL.search(head):
-        # One ASCII character is a number in msgpack. But the client never encodes a number as a digit.
+        # A single ASCII byte is also a number in msgpack. The client never encodes a number so that it is a digit.
         also = {"as_msgpack": str(value[0])} if len(value) == 1 and not value.isdigit() else {}
         return {"text": printable(text.encode()), "is_binary": False, "is_cut": head != value, "size": size, **also}
     if (decoded := _from_msgpack(value)) is not None:

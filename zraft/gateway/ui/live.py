@@ -1,8 +1,8 @@
 """The stream of events from which the page draws: ``GET /live``.
 
-One thread follows the cluster for all pages together, from when the first one opens. Each page gets the whole scene
-first, and then its parts as they change. A page that does not read them is dropped; it comes back by itself, and gets
-the whole scene again.
+One thread follows the cluster for all pages together, from when the first one opens. The *scene* is all that a page
+shows of the cluster, and consists of named parts (see `scene`). Each page gets the whole scene first, and then the
+parts that change. A page that does not read them is dropped; it reconnects by itself, and gets the whole scene again.
 """
 
 import asyncio
@@ -44,17 +44,18 @@ REFRESH_MS = 500.0
 PULSE_MS = 5_000.0
 """There is a message at least this often, so that a page can tell silence from a lost connection."""
 SETTLE_MS = 1_000.0
-"""How long to wait for the first word of each node before a scene is shown, because without it all seem to be down."""
+"""How long the first scene waits for an event from each node. Without this wait, all would seem to be down."""
 KEEP_ALIVE_S = 15.0
 """A page gets a comment after so long without a message, so that proxies keep the connection."""
 RETRY_MS = 1_000
 """After this time, a page that has lost its connection tries again."""
 _URGENT = frozenset(("role", "stopping", "process", "gone", "fault", "vote", "candidacy", "hook", "supervisor"))
+"""The kinds of events after which the next scene is sent early."""
 _AGAIN_S = 1.0
 """How long to wait after an error before the cluster is followed again."""
 _encode = msgspec.json.Encoder().encode
 Send = Callable[[Mapping[str, bytes], list[dict[str, Any]]], None]
-"""Takes all parts of a scene, encoded, and what has travelled between nodes since the scene before."""
+"""Takes all encoded parts of a scene, and the *moves*: the messages between nodes since the previous scene."""
 
 
 def message(kind: str, data: bytes) -> bytes:
@@ -202,7 +203,7 @@ class Watcher:
         """Whether the cluster has refused the gateway's key, and no node was heard since."""
         self._ended = threading.Event()
         self.logs = LogGrid()
-        """The newest logs of the nodes. They are read only while `wants_logs` is set again and again."""
+        """The newest logs of the nodes. They are read only while a page keeps setting `wants_logs`."""
         self.wants_logs = False
         self._thread = threading.Thread(target=self._run, name="live page", daemon=True)
 
@@ -223,7 +224,7 @@ class Watcher:
                 self._follow()
                 if not self._ended.is_set():
                     self._reload()
-            except AccessDenied as error:  # Its file may get a new key.
+            except AccessDenied as error:  # Keep trying, since the key file may be replaced.
                 if not self._is_refused:
                     _warn(f"the live page is not updated: {error}")
                 self._is_refused = True

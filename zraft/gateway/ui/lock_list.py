@@ -11,8 +11,10 @@ from zraft.gateway.shared import Shared
 from zraft.gateway.ui.key_list import TEXT_BYTES, beginning
 from zraft.machines.kv.commands import printable
 
-LOCKS_MAX, PLACES_MAX = 100, 10
-"""How many locks are shown, and how many programs in the queue of each."""
+LOCKS_MAX = 100
+"""How many locks are shown."""
+PLACES_MAX = 10
+"""How many programs are shown in the queue of each lock."""
 FRESH_S = 1.0
 """How long all pages get the same list, at least."""
 QUERIES_PER_S = 500
@@ -43,7 +45,8 @@ class LockList:
         found = await self._store.locks()
         queues = [list(queue) for _, queue in groupby(found, attrgetter("name"))]
         self._listed = {"locks": [_lock(queue) for queue in queues[:LOCKS_MAX]], "count": len(queues)}
-        self._read_at, self._fresh_s = time.monotonic(), max(FRESH_S, (len(leases) + 3 * len(found)) / QUERIES_PER_S)
+        self._read_at = time.monotonic()
+        self._fresh_s = max(FRESH_S, (len(leases) + 3 * len(found)) / QUERIES_PER_S)
 
 
 def _lock(queue: list[Contender]) -> dict[str, Any]:

@@ -1,6 +1,9 @@
-"""What the page shows, as JSON: the parts of a scene, and the messages that travel between nodes.
+"""Builds the JSON from which the live page draws.
 
-The page keeps what it has been told and gets only the parts that change. So a part has no value that changes by itself,
+A *scene* is the state of the cluster at one moment. It consists of named *parts*, such as the nodes or the elections. A
+*move* is a message between two nodes, which the page animates.
+
+The page keeps the parts that it has, and gets only those that change. So a part has no value that changes by itself,
 such as an age, unless the page shows it.
 """
 
@@ -51,10 +54,11 @@ NO_SCRIPT = "None. To add one, run: zraft job set -- CMD"
 MOVES_MAX = 200
 """How many messages between nodes are kept until they are sent."""
 NEWS_MS = 5_000
-"""What is older than this when it arrives no longer travels: a node first tells what it did before."""
+"""An event that is older than this on arrival is not animated, since a node first sends its past events."""
 JUST_MS = 1_000
-"""What is not longer ago than this was just now."""
+"""Anything more recent than this is described as "just now"."""
 _SILENT = ("DOWN", "FAILED", "stopped", "paused", "restarting")
+"""The states of a node that does not answer."""
 _ENDED = ("ended", "stopped", "paused", "failed")
 """What the supervisor says of a process that will not answer."""
 _OUTCOMES = {
@@ -83,7 +87,7 @@ class Picture:
         self._config = config
         self._model = MonitorModel([node.id for node in config.nodes])
         self._heard: set[NodeId] = set()
-        """The nodes of which anything present is known."""
+        """The nodes whose current state is known."""
         self.has_status = False
         """Whether any node has told its status."""
         self._run = NewestRun()
@@ -91,10 +95,11 @@ class Picture:
         """The job of each node that was asked."""
         self._moves: dict[tuple[str, NodeId, NodeId], dict[str, Any]] = {}
         self._reasons: dict[Term, str] = {}
+        """For each term, why its election took place."""
         self._leaders: dict[Term, NodeId] = {}
         """Who led in each term; a node that was removed no longer tells of its election."""
         self._reasons_of: object = None
-        """What had happened when `_reasons` was made."""
+        """The value of `Scene.happened` for which `_reasons` and `_leaders` were computed."""
 
     @property
     def is_complete(self) -> bool:
@@ -183,6 +188,7 @@ class Picture:
         return self._model.scene(now_ms, wall_ms).logs
 
     def _job_parts(self, scene: Scene) -> dict[str, Any]:
+        """Return two parts: the job's card, and the job's arguments."""
         node, text, is_bad, last = script_state(scene.nodes)
         lines = self._run.lines_on(node)
         if last and not any(line.text.startswith(last.removesuffix("..").removesuffix("…")) for line in lines):
@@ -311,6 +317,7 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
 
 
 def _phase_text(job: JobState) -> str:  # noqa: PLR0911 - a return for each state
+    """Return a sentence about what the job does now, or last did."""
     facts = job.facts
     if job.run is not None:
         is_starting = job.phase is Phase.STARTING and job.fault is None
@@ -354,7 +361,7 @@ def _when(run: Run) -> str:
 
 
 def run_text(run: Run) -> str:
-    """Return what a run of the leader script does, or how it ended."""
+    """Return what a run of the job does, or how it ended."""
     told = run.told
     when = _when(run)
     if run.state is RunState.RUNS:

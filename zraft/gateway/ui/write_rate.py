@@ -1,7 +1,7 @@
 """How many writes a second the store has had in the last minutes.
 
-The revision of the store rises by one with each write. The gateway reads it from its start on, so that a page has the
-past when it opens.
+The revision of the store rises by one with each write. The gateway samples it all the time, so that a page has the
+history as soon as it opens.
 """
 
 import asyncio
@@ -74,8 +74,8 @@ class WriteRate:
 def spans(samples: list[Sample], now_s: float) -> list[tuple[float, float, float]]:
     """Return the intervals between samples, oldest first: start and end in seconds ago, and writes a second.
 
-    Times beside a sample without a revision are left out: a cluster that was recovered meanwhile has
-    leapt over revisions.
+    Intervals next to a sample without a revision are left out, because the cluster may have been recovered meanwhile,
+    which skips revisions.
     """
     return [
         (
