@@ -1,4 +1,15 @@
-"""Does the work of an `operation` in a task of asyncio, as `Caller` does in a thread."""
+"""Runs the client's methods in an asyncio task, as `Caller` runs them in a thread.
+
+An *operation* is a method of the blocking client that has the decorator `operations.operation`. Its body sends nothing.
+It returns the *work* to do, which is one of these:
+
+* A `Call`: one command or query for the cluster, and the future of its result.
+* A `Program`: a generator for work of several steps, such as acquiring a lock. Each step that it yields is a `Call`, or
+  a `Wait` for some future. The result of the step is sent back into the generator, and an error is thrown into it.
+
+`perform` does such work with ``await``. `AsyncClient` builds its methods with `awaited` and `threaded`, so it needs no
+second copy of the client's logic.
+"""
 
 import asyncio
 import functools
@@ -19,15 +30,17 @@ from zraft.machines.kv.commands import User
 
 
 def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":
+    """Send a call, for the gateway's current user if there is one; return an asyncio future of its result."""
     if (user := on_behalf.USER.get()) is not None:
         on_behalf.name_user(call, user)
     return Mailbox.here().awaitable(caller.submit(call))
 
 
 def start_before_writes(caller: Caller, program: Program[Result]) -> Future[Result]:
-    """Run a program that makes only queries in the background, and return its future, which also gets any error.
+    """Start a program that yields only queries, and return at once; the future gets its result or its error.
 
-    Later writes and reads wait for the answer to the first query, so keep that cheap. This needs no event loop.
+    The client's later writes and reads wait for the answer to the first query, so keep that query cheap. Callbacks
+    drive the program, so this needs no event loop.
     """
     outcome: Future[Result] = QuickFuture()
     outcome.set_running_or_notify_cancel()
@@ -38,6 +51,11 @@ def start_before_writes(caller: Caller, program: Program[Result]) -> Future[Resu
 def _advance(
     caller: Caller, program: Program[Result], user: User | None, outcome: Future[Result], answered: Future[Any] | None
 ) -> None:
+    """Resume a background program with the outcome of its `answered` query, and send the next query that it yields.
+
+    `answered` is None for the first step. This function is the callback of each query, until the program ends and
+    `outcome` is set.
+    """
     try:
         if answered is not None and (failure := answered.exception()) is not None:
             query = program.throw(failure)
@@ -63,7 +81,7 @@ async def wait_at_most(awaited: "asyncio.Future[Any]", seconds: float) -> None:
 
     `asyncio.timeout` cancels the waiting task, and before Python 3.11.3 it may let that cancellation escape.
     """
-    is_frozen = type(time.monotonic) is not BuiltinFunctionType
+    is_frozen = type(time.monotonic) is not BuiltinFunctionType  # A test has patched the clock.
     try:
         await (_wait_by_thread(awaited, seconds) if is_frozen else asyncio.wait([awaited], timeout=seconds))
     finally:
@@ -71,6 +89,7 @@ async def wait_at_most(awaited: "asyncio.Future[Any]", seconds: float) -> None:
 
 
 async def _wait_by_thread(awaited: "asyncio.Future[Any]", seconds: float) -> None:
+    """Wait at most `seconds` for a future, timed by a thread instead of the event loop's clock."""
     expired = Wakeup()
     timer = threading.Timer(min(seconds, threading.TIMEOUT_MAX), expired.ring)
     timer.name = "zraft-timeout"
@@ -83,6 +102,7 @@ async def _wait_by_thread(awaited: "asyncio.Future[Any]", seconds: float) -> Non
 
 
 async def _wait(wait: Wait) -> Any:
+    """Carry out a `Wait`: return the result of its future, or None on timeout."""
     awaited = asyncio.wrap_future(wait.future)
     if wait.seconds is None:
         return await awaited
@@ -96,17 +116,18 @@ async def perform(caller: Caller, work: Work[Result] | Wait) -> Any:
         return await _submitted(caller, work)
     if isinstance(work, Wait):
         return await _wait(work)
-    go_on: Any = work.send
+    resume: Any = work.send
     outcome: Any = None
     while True:
         try:
-            step = go_on(outcome)
+            step = resume(outcome)
         except StopIteration as end:
             return end.value
         try:
-            go_on, outcome = work.send, await perform(caller, step)
+            resume = work.send
+            outcome = await perform(caller, step)
         except BaseException as error:  # noqa: BLE001 - the program cleans up, also if cancelled, and raises again
-            go_on = work.throw
+            resume = work.throw
             outcome = error
 
 
@@ -133,7 +154,7 @@ def awaited(
 def threaded(
     blocking: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
-    """Turn a blocking method that is no `operation` into a coroutine method, which calls it on `_part` in a thread."""
+    """Turn any other blocking method into a coroutine method, which calls it on `_part` in a thread."""
 
     @functools.wraps(blocking)
     async def method(self: Any, /, *arguments: Any, **options: Any) -> Any:

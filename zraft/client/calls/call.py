@@ -56,7 +56,7 @@ class Call(QuickFuture[Result]):
     process: int | None = None
     """The process that submitted the call, to detect a fork."""
     header: Header | None = None
-    """Revision and term with which the node has answered, also for an error; None from a version before 0.6.0."""
+    """The revision and term in the node's answer, also in a refusal; None if the node is older than 0.6.0."""
     _instead: Callable[[str], NextQuery | None] | None = None
     """The fallback of the `NextQuery` in flight, called if the node refuses that query."""
     extra_s = 0.0
@@ -64,8 +64,9 @@ class Call(QuickFuture[Result]):
     waits_for: "tuple[Call[Any], ...]" = ()
     """The queries that must be answered before this call is sent, because they must not see a later state."""
     holds_back_writes = False
-    """Whether later commands wait for this query. It then has a lane of its own, behind no other query."""
+    """Whether later commands wait for this query. It then has its own queue, so that no other query delays it."""
     _has_page = False
+    """Whether the first page of a query's result has arrived."""
     is_wanted = True
     """False once the program no longer waits for a watched query, which is then not sent again."""
     misreadings: tuple[type[Exception], ...] = (msgspec.MsgspecError, TypeError, IndexError, ValueError, AttributeError)

@@ -72,6 +72,7 @@ class Caller:
         self.patience_s = patience_s
         self._keyring = keyring
         self._newest = _Connected(Connection(topology, seeds, patience_s, timeout_s, keyring))
+        """The connection that was made last, perhaps by the parent process. It has the newest topology."""
         self._by_process = {this_process(): self._newest}
         self._is_open = True
 
@@ -158,21 +159,19 @@ class Caller:
         connection = self.connection
         if isinstance(work, Call):
             return connection.perform(work)
-        go_on: Any = work.send
+        resume: Any = work.send
         outcome: Any = None
         with closing(work):  # Ctrl-C may come between two steps.
             while True:
                 try:
-                    step = go_on(outcome)
+                    step = resume(outcome)
                 except StopIteration as end:
                     return cast(Result, end.value)
                 try:
-                    go_on, outcome = (
-                        work.send,
-                        connection.wait(*step) if isinstance(step, Wait) else connection.perform(step),
-                    )
+                    resume = work.send
+                    outcome = connection.wait(*step) if isinstance(step, Wait) else connection.perform(step)
                 except BaseException as error:  # noqa: BLE001 - the program cleans up, and raises it again
-                    go_on = work.throw
+                    resume = work.throw
                     outcome = error
 
     def close(self) -> None:
@@ -191,6 +190,7 @@ class Caller:
         return Caller, self._arguments()
 
     def _arguments(self) -> tuple[Topology | None, list[str], float, float, Keyring | None]:
+        """Return the arguments for another `Caller` or `Connection` to the same cluster."""
         topology = self._newest.connection.topology or self._given
         return topology, self._seeds, self.patience_s, self.timeout_s, self._keyring
 

@@ -20,16 +20,21 @@ from typing import Any, TypeVar
 from zraft.system.ownthreads import own_thread
 
 Result = TypeVar("Result")
+# The states of a future in the standard library, whose functions read `_state`.
 PENDING = "PENDING"
 RUNNING = "RUNNING"
 FINISHED = "FINISHED"
-CANCELLED, CANCELLED_AND_NOTIFIED = "CANCELLED", "CANCELLED_AND_NOTIFIED"
-"""The states of a future in the standard library, whose functions read `_state`."""
+CANCELLED = "CANCELLED"
+CANCELLED_AND_NOTIFIED = "CANCELLED_AND_NOTIFIED"
 _DONE = frozenset((FINISHED, CANCELLED, CANCELLED_AND_NOTIFIED))
 _CONDITION = "condition"
+"""The key in `_once` for which the finishing thread and the first waiter race."""
 _LATE_CONDITION = "late condition"
+"""The key in `_once` of the condition that is created after the future has finished without one."""
 _FATE = "fate"
+"""The key in `_once` for which cancelling and starting race. Its value is CANCELLED or RUNNING."""
 _TOO_LATE = object()
+"""What the finishing thread stores in place of a condition, if no thread has waited yet."""
 _HELD_S = 0.25
 """The timeout for acquiring a future's condition. A running thread holds it for much less."""
 _log = logging.getLogger("concurrent.futures")
@@ -142,6 +147,7 @@ class QuickFuture(Future[Result]):
         self._call_back()
 
     def _tell_waiters(self, held: Condition) -> None:
+        """Mark the future as finished, wake its waiters, and release the condition `held`."""
         try:
             self._state = FINISHED
             for waiter in self._waiters:

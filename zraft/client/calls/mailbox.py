@@ -24,6 +24,7 @@ class Mailbox:
         self._loop = weakref.ref(loop)
         self._waiting: deque[Callable[[], object]] = deque()
         self._is_rung = False
+        """Whether the loop has been woken to run the waiting callbacks, so that it needs no further wakeup."""
 
     @classmethod
     def here(cls) -> "Mailbox":
@@ -48,13 +49,15 @@ class Mailbox:
 
     def awaitable(self, future: Future[Result]) -> "asyncio.Future[Result]":
         """Wrap a concurrent future in an asyncio future. Cancelling either cancels the other."""
-        made: _Twin[Result] = _Twin()
+        made: _LinkedFuture[Result] = _LinkedFuture()
         made.original = future
         future.add_done_callback(lambda _: self.post(partial(_copy, future, made)))
         return made
 
 
-class _Twin(asyncio.Future[Result]):
+class _LinkedFuture(asyncio.Future[Result]):
+    """The asyncio future that stands for the concurrent future `original`, and passes a cancellation on to it."""
+
     original: Future[Result]
 
     def cancel(self, msg: object = None) -> bool:
@@ -62,12 +65,13 @@ class _Twin(asyncio.Future[Result]):
         return super().cancel(msg)
 
 
-def _copy(future: Future[Result], twin: "asyncio.Future[Result]") -> None:
-    if twin.done():
+def _copy(future: Future[Result], linked: "asyncio.Future[Result]") -> None:
+    """Give the result, error or cancellation of a finished concurrent future to its asyncio future."""
+    if linked.done():
         return
     if future.cancelled():
-        twin.cancel()
+        linked.cancel()
     elif (error := future.exception()) is None:
-        twin.set_result(future.result())
+        linked.set_result(future.result())
     else:  # A future of asyncio refuses `StopIteration`, which a user's `read` may raise.
-        twin.set_exception(RuntimeError(repr(error)) if isinstance(error, StopIteration) else error)
+        linked.set_exception(RuntimeError(repr(error)) if isinstance(error, StopIteration) else error)

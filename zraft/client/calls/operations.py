@@ -39,8 +39,9 @@ def operation(
     def blocking(self: Any, /, *arguments: Any, **options: Any) -> Any:
         return self._caller.perform(build(self, *arguments, **options))
 
-    described = inspect.signature(build)
-    shown = described.replace(return_annotation=get_args(described.return_annotation)[-1])
+    # The blocking method returns `X` where `build` returns `Call[X]` or `Program[X]`, and its signature says so.
+    declared = inspect.signature(build)
+    shown = declared.replace(return_annotation=get_args(declared.return_annotation)[-1])
     vars(blocking).update(build=build, __signature__=shown)
     return blocking
 
@@ -49,7 +50,8 @@ def submitting(
     blocking: Callable[Concatenate[Part, Parameters], Result],
 ) -> Callable[Concatenate[Part, Parameters], Future[Result]]:
     """Return the ``submit_`` variant of a single-call `operation`, which returns a future instead of blocking."""
-    build, shown = vars(blocking)["build"], inspect.signature(blocking)
+    build = vars(blocking)["build"]
+    shown = inspect.signature(blocking)
 
     def submit(self: Any, /, *arguments: Any, **options: Any) -> Any:
         return self._caller.submit(build(self, *arguments, **options))

@@ -7,7 +7,10 @@ from zraft.machines.kv.commands import Field, Found, KeyValue, Range
 
 
 class Pages:
-    """Paginates one range query. A node sorts only what fits on one page; more is read by key, and sorted here.
+    """Paginates one range query.
+
+    A node can sort by a field other than the key only if the result fits on one page. A longer result is read in the
+    order of its keys, and sorted here.
 
     Attributes
     ----------
@@ -23,11 +26,14 @@ class Pages:
         self._total: int | None = None
         """The `count` of the first page."""
         self._wanted = self._query = query
+        """`_wanted` stays the caller's query. `_query` is the one that is sent, which may be in the order of keys."""
         self.next: Range | None = query
         self.is_unsorted = False
         self._first: Found | None = None
         self._count = 0
+        """How many entries `add` has returned."""
         self._more = False
+        """Whether the range has more entries than were read."""
         self._following: bytes | None = None
         """The key at which the range continues after the limit, if there are more entries."""
 
@@ -64,13 +70,15 @@ class Pages:
     def _as_of_first(self, page: Found) -> Found:
         """Hide the keys that were past their deadline at the first page."""
         if self._total is None:
-            self._total, self._expired_ms = page.count, self._expired_ms or page.expired_ms
+            self._total = page.count
+            self._expired_ms = self._expired_ms or page.expired_ms
         if not self._expired_ms:
             return page
         live = [each for each in page.entries if not 0 < each.deadline_ms <= self._expired_ms]
         return msgspec.structs.replace(page, entries=live, count=self._total)
 
     def _from(self, place: bytes | None, revision: int) -> Range:
+        """Return the query for the rest of the range, which continues at the key `place`."""
         query = self._query
         end = query.key + b"\0" if query.end is None else query.end
         rest = {"end": place} if query.descending else {"key": place, "end": end}
