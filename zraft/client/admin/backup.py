@@ -85,6 +85,7 @@ def _pieces(client: LeaderClient, first: BackupRequest, timeout_s: float) -> Ite
 
 
 def _fetch_piece(client: LeaderClient, first: BackupRequest, offset: int, timeout_s: float) -> BackupPiece:
+    """Fetch the piece at `offset`. Each progress report of the node extends the wait, up to an overall limit."""
     began, limit_s = monotonic(), max(PIECE_S_MAX, timeout_s)
     heard_at: float | None = None
 
@@ -108,7 +109,8 @@ def _fetch_piece(client: LeaderClient, first: BackupRequest, offset: int, timeou
             raise BackupLost(str(error)) from error
         raise
     if reply.outcome != Outcome.DONE:
-        raise (BackupLost if offset else InvalidRequest)(reply.message)
+        error_type = BackupLost if offset else InvalidRequest
+        raise error_type(reply.message)
     piece = read_result(reply, BackupPiece)
     if piece.offset != offset or not piece.data:
         raise BackupLost(f"{piece.node} sent data from offset {piece.offset} instead of {offset}; try again")

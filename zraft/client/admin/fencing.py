@@ -1,4 +1,4 @@
-"""Checks fencing tokens: a token is valid until a higher one is shown for the same name.
+"""Checks fencing tokens: a token is valid until a process presents (*shows*) a higher one for the same name.
 
 The highest token of NAME is the value of the key ``fence/NAME``, in decimal digits. It is read and raised linearizably.
 So if two tokens are shown at the same time, the lower one is refused, no matter which nodes are asked.

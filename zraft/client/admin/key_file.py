@@ -136,6 +136,7 @@ def _earlier_file(path: Path, *, keep: bool) -> tuple[Config, Keyring] | None:
 
 
 def _foreign(path: Path) -> ConfigError:
+    """Return the error for an existing file that has no key of this cluster."""
     return ConfigError(f"{path} exists, and has no key of this cluster; name another file with --output")
 
 
@@ -159,6 +160,7 @@ def described(key: Key | Create) -> str:
 
 
 def _register(client: Client, wanted: Create, path: Path, text: str, *, replaces: bool) -> Key:
+    """Write the key file and register its key; restore or remove the file if the key is certainly not registered."""
     earlier = path.read_text(errors="replace") if replaces else None
     if not replaces:
         _create_empty(path)
@@ -205,6 +207,7 @@ def _address_lines(config: Config, client: Client) -> list[str]:
 
 
 def _text(config: Config, client: Client, key: Create, pair: KeyPair, keyring: Keyring) -> str:
+    """Return the content of a key file: a YAML configuration with the key, and all that a client needs to connect."""
     limits = config.limits
     lines = [
         f"# The key {described(key)} of a zraft cluster. Keep this file secret.".encode(

@@ -69,7 +69,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def keyring(self) -> Keyring:
-        """The keys with which the token's holder connects to the cluster."""
+        """The keys with which a joining node connects to the cluster."""
         return Keyring(pair_of(as_text(self.key)), tuple(map(as_text, self.cluster_keys)), "the token")
 
     @property
