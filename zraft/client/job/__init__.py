@@ -1,8 +1,12 @@
-"""What commands ask and order the nodes about the job; `zraft.job` tells its whole way.
+"""What commands ask and tell the nodes about the job. `zraft.job` describes the job as a whole.
 
-* `stop`, `start` and `job_restart` do the work of their commands. `remains` judges what a stop has left, and
-  `reread` has the nodes read the job's variables again.
-* `readywait` waits for a ready run, and `removal` says what the removal of a member means for the job.
+* `stop`, `start` and `restart` do the work of the ``zraft job`` commands with these names.
+* `remains` finds the nodes on which the job may still be up after a stop.
+* `pair_restart` follows the restart of a service that the leader hook starts and the follower hook stops.
+* `reread` has the nodes read the job's variables again.
+* `readywait` waits for a ready run.
+* `removal` says whether removing a member could let the job run twice.
 * `short_grace` warns of the commands that deny the job its stop grace.
-* `history` finds the past runs, and `output` what they have printed.
+* `history` finds the past runs, `power_offs` how the power-off of a run's host has ended, and `output` what the runs
+  have printed.
 """

@@ -1,8 +1,15 @@
 """The runs of the job, and why each has ended, from the recorded events.
 
-A node records when its script starts and ends. Why it gave the script up follows from the end of its leadership. If
-the events of a node are missing, the others still know when it led, and that period stands for its run,
-without the times in which the job was stopped.
+A node records when its leader hook starts and ends. If the node itself ended the run, the reason is that for which its
+leadership ended. If the events of a node are missing, the others still know when it led. That period then stands for
+its run, without the times in which the job was stopped.
+
+The private functions share these parameters:
+
+* `script` is the recorded run of the leader hook.
+* `led` is the leadership in whose term that run began, with the reason for its end; None if it is unknown.
+* `aftermath` has the node's events after the start of the run; see `_aftermath`.
+* `is_repeated` says that the next run began in the same term, and so on the same node.
 """
 
 from collections import defaultdict
@@ -44,13 +51,14 @@ INTERIM_MS = 2_000
 _KINDS = (*PERIOD_KINDS, "log")
 """An event file has a `log` event only in place of events that could not be written."""
 _ABRUPT = (Ending.HOST_LOST, Ending.NODE_DIED)
-"""After these, a node may never record the end of its script."""
+"""After these endings, a node may never record the end of its run."""
 _BY_REASON = {
     "node_died": Ending.NODE_DIED,
     "guard_died": Ending.GUARD_DIED,
     "keeper_died": Ending.GUARD_DIED,
     "stop": Ending.SHUTDOWN,
 }
+"""The ending of a run, by the reason in its `hook` event."""
 _BY_PLAN: dict[str, Ending] = {
     StopCause.RESTART: Ending.RESTART,
     StopCause.STOP: Ending.STOPPED,
@@ -59,6 +67,7 @@ _BY_PLAN: dict[str, Ending] = {
     StopCause.FAILBACK: Ending.FAILBACK,
     StopCause.SHUTDOWN: Ending.SHUTDOWN,
 }
+"""The ending of a run, by the cause of its planned stop."""
 _WORDS = {
     Ending.CRASH: "crashed",
     Ending.CANNOT_START: "could not start",
@@ -81,32 +90,32 @@ _WORDS = {
 
 
 class JobRun(NamedTuple):
-    """One run of the user's leader script. Times are in milliseconds since 1970, by the clocks of the nodes."""
+    """One run of the job. Times are in milliseconds since 1970, by the clocks of the nodes."""
 
     node: NodeId
     term: Term
     started_ms: int
     ended_ms: int | None = None
-    """None while the run lasts. That of a start script lasts while it is in effect."""
+    """None while the run lasts. If the leader hook starts a service and exits, the run lasts as long as the service."""
     ending: Ending | None = None
     detail: str = ""
-    """More on the ending, such as ``exit code 3``. It has no output of a script or check."""
+    """More on the ending, such as ``exit code 3``. It has no output of a hook or check."""
     output: str = ""
-    """The last line of the script that has crashed, or of the check that has failed."""
+    """The last line of the job that has crashed, or of the check that has failed."""
     gap_ms: int | None = None
     """The time until the next run started; None if none has."""
     is_recorded: bool = True
-    """If not, the node's events are missing, and the times are those of its leadership."""
+    """Whether the node has recorded the run. If its events are missing, the times are those of its leadership."""
     is_end_estimated: bool = False
     """Whether `ended_ms` is only when the end was noticed."""
     has_succeeded: bool = False
-    """Whether the script has exited with 0, after starting a service."""
+    """Whether the leader hook has exited with 0, after starting a service."""
     lapsed_plan: str = ""
-    """The `StopCause` for which the run finished, if the job then started again in place."""
+    """The `StopCause` of a planned stop that ended this run but was called off, so that the job restarted in place."""
     cut_short: bool = False
     """Whether a fault shortened its planned stop."""
     grace_expired: bool = False
-    """Whether it was killed at the end of its stop grace."""
+    """Whether the job was killed at the end of its stop grace."""
     power_off: PowerOff | None = None
     """How the power-off of its host has ended; None if no leader has tried one."""
 
@@ -150,7 +159,7 @@ def read_job_runs(
 ) -> JobHistory:
     """Ask all nodes of `config` for their events, which needs no leader; raise `AccessDenied` if the key may not.
 
-    A node that is down costs `eventlog.CONNECT_S`, and `records` may stand in for it. The rest is for `job_runs`.
+    A node that is down costs `eventlog.CONNECT_S`, and `records` may stand in for it. See also `job_runs`.
     """
     topology = Topology.of(refreshed(config))
     nodes = topology.endpoints
@@ -179,7 +188,7 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False, stop: StopView |
     """Return the runs of the job, oldest first. The events of each node must be in their order.
 
     `has_job` says that there is a job even if no event shows a run, as when its first host has just been lost.
-    `stop` is the one that stands now. Only the leader records a stop, so its event may be missing.
+    `stop` is the stop in effect now, if any. Only the leader records a stop, so its event may be missing.
     """
     known = list(decoded(events))
     periods = {each.period.term: each for each in judged_periods([], known)}
@@ -223,6 +232,7 @@ def why_ended(run: JobRun, *, with_output: bool) -> str:
 
 
 def _is_of_job(body: object) -> bool:
+    """Return whether an event is about a run of the user's leader hook."""
     if not isinstance(body, HookEvent):
         return False
     return body.event == "leader" and not body.is_bundled and body.state != HookState.SKIPPED
@@ -256,6 +266,7 @@ def _aftermath(events: Iterable[Decoded]) -> dict[tuple[Term, int], list[Decoded
 def _run(  # noqa: PLR0911 - a return for each kind of end
     script: HookRun, following: HookRun | None, led: JudgedPeriod | None, aftermath: Sequence[Decoded]
 ) -> JobRun:
+    """Return the run of the job that a run of the leader hook stands for, and why it has ended."""
     run = JobRun(script.node, script.term, script.started or script.ended or 0, script.ended)
     is_repeated = following is not None and following.term == script.term
     if script.started is None or any(_is_of_job(body) and _fails_to_start(body, script) for _, body in aftermath):
@@ -285,24 +296,26 @@ def _after_finish(run: JobRun, plan: str, led: JudgedPeriod | None, *, is_repeat
 
 
 def _ended_by(run: JobRun, ending: Ending, led: JudgedPeriod | None) -> JobRun:
+    """Set the ending of a run, with the leadership's details if that has ended for the same reason."""
     return run._replace(ending=ending, detail=_detail(led) if led is not None and led.ending is ending else "")
 
 
 def _with_end_remark(run: JobRun, script: HookRun) -> JobRun:
+    """Add to a run whether its planned stop was cut short, or its stop grace has expired."""
     remark = end_remark(cut_short=script.cut_short, grace_expired=script.grace_expired)
     detail = "; ".join(filter(None, (run.detail, remark)))
     return run._replace(detail=detail, cut_short=script.cut_short, grace_expired=script.grace_expired)
 
 
 def _without_end(run: JobRun, led: JudgedPeriod | None) -> JobRun:
-    """Judge a run whose end nobody has recorded. It may outlast a leadership, as in a pause."""
+    """Judge a run whose end no node has recorded. It may outlast a leadership, as in a pause."""
     if led is None or led.ending not in _ABRUPT:
         return run
     return run._replace(ended_ms=led.period.to_ms, ending=led.ending, is_end_estimated=True)
 
 
 def _after_success(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Decoded], *, is_repeated: bool) -> JobRun:
-    """Judge a script that has exited with 0. Nodes up to 0.16 do not record whether it was a service."""
+    """Judge a leader hook that has exited with 0. Nodes up to 0.16 do not record whether it was a service."""
     reports = (body for _, body in aftermath if isinstance(body, HookEvent))
     restarts = next((each.starts_again for each in reports if each.starts_again is not None), None)
     if restarts or (restarts is None and is_repeated):
@@ -349,11 +362,13 @@ def _unheard(periods: Iterable[JudgedPeriod], events: Iterable[Decoded], runs: S
 
 
 def _is_interim(led: JudgedPeriod) -> bool:
+    """Return whether a node has led only for a moment, to pass leadership on, and so has not run the job."""
     is_short = (led.period.to_ms or inf) - led.period.from_ms < INTERIM_MS
     return is_short and led.ending in (Ending.FAILBACK, Ending.UNFIT, Ending.DRAIN)
 
 
 def _unrecorded(led: JudgedPeriod) -> JobRun:
+    """Return a leadership as an estimated run, for a node whose events are missing."""
     period = led.period
     run = JobRun(period.node, period.term, period.from_ms, period.to_ms, led.ending, _detail(led))
     return run._replace(is_recorded=False, is_end_estimated=period.to_ms is not None)
@@ -409,6 +424,7 @@ def _with_power_offs(runs: Sequence[JobRun], events: Sequence[Decoded]) -> list[
 
 
 def _with_gap(run: JobRun, following: JobRun | None) -> JobRun:
+    """Add the time until the `following` run. If a run has no known end, the start of that one ends it."""
     if following is None:
         return run
     if run.ended_ms is not None:

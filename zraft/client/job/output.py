@@ -1,4 +1,4 @@
-"""What the user's scripts print, on all nodes: the lines so far (`read_output`), and later ones (`follow_output`).
+"""What the user's hooks print, on all nodes: the lines so far (`read_output`), and later ones (`follow_output`).
 
 The lines are the `hook` events that the monitor shows. A node keeps the newest in memory, and all others in its log,
 from which it reads the last lines before its start.
@@ -45,10 +45,10 @@ _QUESTION = RecentEvents(0, RECENT_MAX, only_hooks=True)
 
 
 class Output(NamedTuple):
-    """What the nodes remember."""
+    """The lines that the nodes still have, and the nodes that have not answered."""
 
     events: Mapping[NodeId, list[Event]]
-    """Of each node that has answered. Nodes up to 0.16 send events of all kinds."""
+    """The events of each node that has answered. Nodes up to 0.16 send events of all kinds."""
     missing: list[NodeId]
     partial: Collection[NodeId] = ()
     """The nodes that may have printed more before their first event here."""
@@ -69,7 +69,7 @@ class Output(NamedTuple):
 def read_output(config: Config, statuses: Mapping[NodeId, Status | None]) -> Output:
     """Ask the nodes that have given a status for their lines. Raises `AccessDenied` for a key with a prefix."""
     answering = [node for node, status in statuses.items() if status is not None]
-    # In this order, a node that restarts between the questions tells no line twice.
+    # In this order, a node that restarts between the two requests reports no line twice.
     logged = _results(config, answering, PastEvents(0, kinds=EARLIER_OUTPUT), _DISK_S)
     recent = _results(config, answering, _QUESTION, _ANSWER_S)
     events = {}
@@ -86,6 +86,7 @@ def read_output(config: Config, statuses: Mapping[NodeId, Status | None]) -> Out
 def _results(
     config: Config, nodes: list[NodeId], question: PastEvents | RecentEvents, timeout_s: float
 ) -> dict[NodeId, Any]:
+    """Send a request to these nodes; return the result of each that has answered it."""
     replies = ask_nodes(config, lambda _: question, nodes=nodes, timeout_s=timeout_s)
     return {node: each.result for node, each in replies.items() if each is not None and each.outcome == Outcome.DONE}
 
@@ -114,7 +115,7 @@ class Change(Enum):
 
 
 class Notice(NamedTuple):
-    """A change, and its node."""
+    """A report that a node is missing, is back, or may have dropped lines."""
 
     change: Change
     node: NodeId
@@ -128,7 +129,7 @@ class Position:
         self._heard_ms = dict.fromkeys(past.events, now_ms)
         self._missing = set(past.missing)
         self._backlog: Counter[NodeId] = Counter()
-        """The events of each node since the queues were last empty, or since its last `OVERRUN`."""
+        """How many events each node has sent since the queues were last empty, or since its last `OVERRUN`."""
 
     def advance(self, news: Iterable[News], now_ms: float, *, is_behind: bool = False) -> Iterator[Event | Notice]:
         """Yield what has changed about the nodes, and then the lines that are new.

@@ -17,7 +17,7 @@ from zraft.wire.scriptlease import CleanupResult, PairRestart
 
 
 class PairWait:
-    """Judges the statuses after the leader `node` has begun a `restart`, one look after the other."""
+    """Follows a `restart` that the leader `node` has begun. The caller passes each poll of the statuses to `take`."""
 
     def __init__(
         self, node: NodeId, restart: PairRestart, began: float, timeout_s: float, *, watch_s: float | None, note: Note
@@ -54,6 +54,7 @@ class PairWait:
         return statuses[job.node]
 
     def _without_old_run(self, status: Status | None) -> Status | None:
+        """Hide the run from before the restart, so that it is not mistaken for the new one."""
         if status is None or status.script is None or status.script.term >= self._restart.first_term:
             return status
         return replace(status, script=None)
@@ -83,6 +84,7 @@ class PairWait:
         return f"{why}, so the old service may still be up there"
 
     def _note_pending_cleanups(self, statuses: Statuses, doubt: str) -> None:
+        """Report each node on which an earlier run of the service may still be up."""
         if doubt:
             self._note(doubt)
         for name, condition in conditions_of(filter(None, statuses.values())).items():

@@ -34,7 +34,7 @@ _WORDS = {
 
 
 class PowerOff(NamedTuple):
-    """The end of a run of the power-off hook."""
+    """The outcome of a run of the power-off hook, which turns off the host of the node `target`."""
 
     target: NodeId
     result: PowerOffResult

@@ -1,4 +1,4 @@
-"""Waits until the leader script has a ready run, for ``member drain`` and ``cluster up --wait``."""
+"""Waits until the job has a ready run, for ``member drain`` and ``cluster up --wait``."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -24,7 +24,10 @@ from zraft.wording import for_display
 POLL_S = 0.1
 TIMEOUT_S = 60
 WATCH_S = 5.0
-"""Without a health check, a run is ready after a second. But a release with a missing import may load for longer."""
+"""How long to watch a run without a health check for a crash.
+
+Such a run counts as ready after a second. But a release with a missing import may take longer than that to fail.
+"""
 Statuses = Mapping[NodeId, Status | None]
 
 
@@ -46,7 +49,7 @@ def default_timeout_s(config: Config, statuses: Statuses) -> float:
 
 
 def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Awaited:
-    """Return the first run that has failed during the wait, or else the run of a holder other than `but`."""
+    """Return the first run that has failed during the wait, or else the run of a lease holder other than `but`."""
     job = job_state(statuses)
     if finishing := finishing_text(job.facts.finishing_run):
         return Awaited(None, finishing)
@@ -89,6 +92,7 @@ def _after_daemon_crash(run: Run, status: Status) -> Awaited:
 
 
 def _has_failed_within(run: Run, waited_ms: float) -> bool:
+    """Return whether a run has failed, and is either the current one or has ended within the last `waited_ms`."""
     is_news = run.is_current or run.told.ago_ms <= waited_ms
     return run.readiness is Readiness.FAILED and is_news and not run.asks_again and not run.told.is_bundled
 
@@ -103,12 +107,15 @@ def _failure_text(run: Run) -> str:
 
 
 def await_run(ask: Callable[[], Statuses], began: float, until: float, but: NodeId = "") -> tuple[Awaited, Statuses]:
-    """Ask until a run has failed, or a run is ready and `but` has cleaned up, or the `monotonic` time is up."""
+    """Poll until a run has failed, or a run is ready and the node `but` has cleaned up, or the deadline passes.
+
+    `ask` returns the statuses. `began` and the deadline `until` are on the `monotonic` clock.
+    """
     while True:
         statuses = ask()
         run = awaited_run(statuses, (monotonic() - began) * 1_000, but)
         is_done = run.readiness == Readiness.READY and not is_involved(statuses.get(but))
-        is_done &= not (but and newest_summary(statuses.values()).crashes.is_loop)  # Each of those runs was ready, too.
+        is_done &= not (but and newest_summary(statuses.values()).crashes.is_loop)  # A looping job is ready, too.
         if is_done or run.is_stopped or run.readiness == Readiness.FAILED or monotonic() >= until:
             return run, statuses
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
@@ -125,6 +132,7 @@ def await_daemon(ask: Callable[[], Statuses], began: float, until: float) -> Awa
 
 
 def _has_young_daemon(status: Status) -> bool:
+    """Return whether the node's run has a daemon, no health check, and is younger than `WATCH_S`."""
     has_check = status.outage is not None and status.outage.has_check
     run = status.script
     return run is not None and run.has_daemon and not has_check and run.ago_ms < WATCH_S * 1_000
@@ -154,13 +162,16 @@ def await_drain(
 
 
 def is_standby(node: NodeId, statuses: Statuses) -> bool:
-    """Return whether a drain of `node` needs no wait. A repeated drain does: the first may have failed."""
+    """Return whether `node` neither leads nor is drained, so that draining it needs no wait.
+
+    A repeated drain does wait, because the first one may have failed.
+    """
     leader = leading({name: each for name, each in statuses.items() if each is not None})
     return leader is not None and node not in (leader.node, *leader.drained)
 
 
 def is_involved(status: Status | None) -> bool:
-    """Return whether a node has the leader script, or still cleans up."""
+    """Return whether a node holds the script lease, or still cleans up."""
     return status is not None and (status.is_cleaning or bool(status.condition and status.condition.is_holder))
 
 

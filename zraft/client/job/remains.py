@@ -1,7 +1,8 @@
-"""Judges what may remain of a stopped job, by what the nodes report now. No I/O.
+"""Finds the nodes on which a stopped job may still be up, from what the nodes report now. No I/O.
 
-The proof of a stop is about the script lease and its last holder, and is recorded once. A node that was away then may
-report a failed cleanup later. So each ``zraft job stop`` also looks here.
+The cluster proves a stop once: it records that the script lease has ended, and that its last holder has stopped the
+job. A node that was down at that time may report a failed cleanup later. So each ``zraft job stop`` also checks the
+current reports.
 """
 
 from collections.abc import Iterator
@@ -34,7 +35,7 @@ class Remnant(NamedTuple):
     node: NodeId
     kind: Kind
     text: str
-    """That of a doubt goes into JSON, so it keeps its spelling, and displays translate it."""
+    """The message. If `is_doubt`, it goes into JSON, so it keeps its released wording, and displays reword it."""
 
     @property
     def is_doubt(self) -> bool:
@@ -55,6 +56,7 @@ def remains(facts: Facts) -> Iterator[Remnant]:
 
 
 def _reported(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:
+    """Return the remnant if a node itself reports that its run or its cleanup has not ended."""
     run = facts.runs.get(name)
     runs = run is not None and run.state is RunState.RUNS and not run.told.is_bundled
     if runs or own.has_unfinished_run or (own.is_holder and own.has_script):
@@ -69,7 +71,7 @@ def _reported(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:
 
 
 def repair_text(own: Condition | None) -> str:
-    """Return what to do about the failed follower script of a node."""
+    """Return what to do about the failed follower hook of a node."""
     where = f" in {own.to_repair}" if own is not None and own.to_repair else ""
     is_ignored = own is not None and own.cleanup == Cleanup.FAILED and not own.follower_failure
     retry = "restart the node to run it again" if is_ignored else "wait for the node to retry it"
@@ -77,6 +79,7 @@ def repair_text(own: Condition | None) -> str:
 
 
 def _doubted(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:
+    """Return the remnant if nothing shows that a node's service is down: its follower hook failed, or it has none."""
     if own.cleanup == Cleanup.FAILED:
         text = f"the follower script has failed on {name}, so nothing shows that no service is up there"
         return Remnant(name, Kind.FOLLOWER_FAILED, text)
@@ -87,6 +90,7 @@ def _doubted(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:
 
 
 def _has_run_start_script(name: NodeId, own: Condition, facts: Facts) -> bool:
+    """Return whether a node's leader hook has started a service and exited."""
     if own.lacks_cleanup is not None:
         return own.lacks_cleanup and own.owes_cleanup
     run = facts.runs.get(name)  # A node of 0.17 tells only of its last run.

@@ -1,4 +1,4 @@
-"""When the removal of a member could let two leader scripts run. No I/O.
+"""Warns if the removal of a member could let two instances of the job run. No I/O.
 
 See steps 7 and 10 in `zraft.hooks.deciding.guarantee`.
 """
@@ -14,7 +14,7 @@ from zraft.wire.sides import leading, main_side
 
 
 def unbounded_lease(statuses: Statuses, removed: Collection[NodeId]) -> LeaseView | None:
-    """Return the lease of one of these members, if the user's script may run under it without a deadline."""
+    """Return the script lease if one of the `removed` members holds it, and may run the job without a deadline."""
     known = main_side(statuses.values())
     newest = max(known, key=lambda each: (each.last_applied, each.leader == each.node), default=None)
     if newest is None or (lease := newest.office) is None or lease.node not in removed:
@@ -28,10 +28,11 @@ def unbounded_lease(statuses: Statuses, removed: Collection[NodeId]) -> LeaseVie
 
 
 def overlap_warning(lease: LeaseView | None, *, answers: bool, is_later: bool = False) -> str:
-    """Return what the operator must confirm before the holder of an unbounded lease goes; empty if nothing.
+    """Return what the operator must confirm before the holder of a lease without a deadline is removed, or "".
 
-    A holder that `answers` the leader during a pause learns of its removal before any other script starts. That may no
-    longer hold if it goes `is_later`, when its replacement has caught up.
+    A lease holder that `answers` the leader during a pause learns of its removal before the job starts elsewhere, so it
+    needs no warning. With `is_later`, the removal happens only when its replacement has caught up, and by then it may
+    no longer answer.
     """
     if lease is None or (answers and not is_later and (lease.paused or lease.held)):
         return ""
@@ -56,7 +57,7 @@ def awaited_holder_warning(statuses: Statuses, removed: Collection[NodeId]) -> s
 
 
 def has_ended_script(status: Status | None) -> bool:
-    """Return whether a removed node shows that nothing is left of its leader script."""
+    """Return whether a removed node shows that nothing is left of its job."""
     return (
         status is not None and not is_involved(status) and not (status.script and status.script.state == RunState.RUNS)
     )

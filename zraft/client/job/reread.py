@@ -9,7 +9,7 @@ from zraft.text import one_line
 from zraft.wire.requests import HooksRestart, Outcome, Status
 
 ANSWER_S = 5.0
-"""Longer than a node waits for its files."""
+"""How long to wait for a node's answer. That is longer than the node waits for its files."""
 
 
 def reread_everywhere(config: Config, timeout_s: float = ANSWER_S) -> list[str]:

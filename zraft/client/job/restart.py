@@ -119,6 +119,7 @@ def _await_run(
 
 
 def _await_pair(config: Config, wait: PairWait) -> Status:
+    """Poll the nodes until the restart of a service that hooks start and stop is over; return its node's status."""
     while (holder := wait.take(ask_all(config)[1], monotonic())) is None:
         time.sleep(POLL_S)  # As above.
     return holder

@@ -1,4 +1,8 @@
-"""Notes for the commands that stop a job with the short grace period, although it has a stop grace. No I/O."""
+"""Warnings for the commands that deny a job its stop grace. No I/O.
+
+A planned stop gives the job its *stop grace* to finish its work. Removing the job's node or resuming hooks may instead
+end the job within the shorter ``--grace``.
+"""
 
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState

@@ -24,12 +24,13 @@ _OBSTACLES = (
     Cause.TAKEOVER_BLOCKED,
     Cause.POWER_OFF_FAILED,
 )
+"""The causes of a delayed start that the command reports while it waits."""
 
 
 def start_job(config: Config, timeout_s: float | None, watch_s: float | None, note: Note) -> JobState:
     """End the stop; return the job's state once its run is ready, and has lasted for `watch_s`.
 
-    Raises `InvalidRequest` or `Unavailable` if the stop stands, and `ZraftError` if the run fails or is late.
+    Raises `InvalidRequest` or `Unavailable` if the job stays stopped, and `ZraftError` if the run fails or is late.
     """
     config, statuses = ask_all(config)
     leases_ms = [each.host_loss.pause_ms for each in statuses.values() if each is not None and each.host_loss]
@@ -69,9 +70,10 @@ def default_watch_s(leader: Status, note: Note) -> float:
 
 
 class StartWait:
-    """Judges the statuses after a start, one look after the other. No I/O.
+    """Waits for a ready run after a start. The caller polls the statuses, and passes them to `take`. No I/O.
 
-    `done` begins each error. A run counts as new from `since` on, by default from when the wait `began`.
+    `done` says what the command has already done, and begins each error message. A run counts as new from the time
+    `since` on, which defaults to `began`, the start of the wait.
     """
 
     def __init__(
@@ -93,6 +95,7 @@ class StartWait:
         self._started_at = inf
         self._finish = FinishWatch(note)
         self._told: set[Cause | None] = set()
+        """The obstacles that have been reported, each only once."""
 
     def take(self, statuses: Statuses, now: float) -> JobState | None:
         """Return the job's state if the wait is over, or None to look again; raise `ZraftError` at a failure."""
@@ -124,6 +127,7 @@ class StartWait:
         return None
 
     def _has_lasted(self, job: JobState, now: float) -> bool:
+        """Return whether the ready run has lasted as long as it is to be watched."""
         if job.run is None or job.run.state is RunState.DONE:
             return True
         self._started_at = min(self._started_at, now - job.run.told.ago_ms / 1_000)

@@ -1,4 +1,8 @@
-"""The work of ``zraft job stop``: records the stop, waits for its proof, and looks at what remains."""
+"""The work of ``zraft job stop``: records the stop, waits for its proof, and checks what remains of the job.
+
+A stop is *proved* once the cluster knows that the last lease holder no longer runs the job. Until then, the leader
+reports what the proof waits for, in `StopView.awaits`.
+"""
 
 import time
 from collections.abc import Callable, Iterator
@@ -29,9 +33,10 @@ Note = Callable[[str], None]
 REQUEST_S = 10.0
 """The longest wait for a leader that takes the request. That covers an election after the loss of a host."""
 CLEANUP_PATIENCE_S = 5.0
-"""How long a failed follower script may take to succeed at a retry, and a silent node to come back."""
+"""How long a failed follower hook may take to succeed at a retry, and a silent node to come back."""
 _ANSWER_S = 1.0
 _ROUTINE = (Awaits.LEADER, Awaits.COMMIT)
+"""What the proof of every stop waits for, and the command therefore does not report."""
 STAYS_STOPPED = "The job stays stopped until you run: zraft job start"
 """Ends each error that comes after the stop was recorded."""
 
@@ -73,6 +78,7 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
 
 
 def _await_proof(config: Config, wait: "ProofWait", *, may_finish: bool = False) -> Stopped:
+    """Poll the leader until the stop is proved. With `may_finish`, also follow the job during its stop grace."""
     with closing(LeaderClient(Topology.of(config), _ANSWER_S)) as leader:
         while True:
             # The stop grace is for the job, and no reason to wait minutes for a leader.
@@ -113,9 +119,10 @@ def set_stopped(config: Config, statuses: Statuses, timeout_s: float, *, is_stop
 
 
 class ProofWait:
-    """Judges the linearizable reads of a stop, one after the other. `look` asks the nodes; there is no other I/O.
+    """Waits for the proof of a stop. The caller polls the leader, and passes each answer to `take`.
 
-    With `covers_lease`, the deadline `until` moves once, by the time that the last script lease has left.
+    `look` asks the nodes for their reports; there is no other I/O. With `covers_lease`, the deadline `until` is
+    extended once, by the time that the last script lease has left.
     """
 
     def __init__(self, until: float, note: Note, look: Callable[[], Facts], *, covers_lease: bool) -> None:
@@ -126,6 +133,7 @@ class ProofWait:
         self._proved_at = inf
         self._covers_lease = covers_lease
         self._number: int | None = None
+        """The number of the stop in the first answer. Another number means that the job was started in between."""
         self._told: set[tuple[str, NodeId | None]] = set()
         self._gives_up_at = inf
 
@@ -155,7 +163,10 @@ class ProofWait:
         return None
 
     def _judge_reports(self, stop: StopView, now: float) -> Stopped | None:
-        """Allow a moment for a node that has just returned, or has not heard of the end of its run yet."""
+        """Compare a proved stop with the nodes' reports; return None to look again, or raise if the job may be up.
+
+        A node that has just returned, or has not learned of the end of its run yet, gets a moment to catch up.
+        """
         found = [*remains(self._look())]
         if all(each.is_doubt for each in found):
             return Stopped(stop, found)
@@ -176,6 +187,7 @@ def _notes(before: JobState) -> Iterator[str]:
 
 
 def _unproved(awaited: str) -> ZraftError:
+    """Return the error for a stop whose proof still waits for `awaited`."""
     return ZraftError(
         f"the stop is recorded but not yet proved, so the job may still run: the proof waits for {awaited};"
         " repeat this command to wait longer"
@@ -183,6 +195,7 @@ def _unproved(awaited: str) -> ZraftError:
 
 
 def _uncleaned(stop: StopView, facts: Facts) -> ZraftError:
+    """Return the error for a stop whose follower hook has failed, or has not been reported."""
     if stop.awaits == Awaits.REPAIR:
         why = repair_text(conditions_of(facts.nodes.known.values()).get(stop.node or ""))
     else:
