@@ -1,4 +1,7 @@
-"""Finds what no single status shows: a leader that serves out of sight, broken links, and slow hosts."""
+"""Finds the faults that no single status shows: a leader that this client cannot see, broken links, and slow hosts.
+
+A node is *unseen* if it does not answer this client, although other nodes still reach it.
+"""
 
 from itertools import combinations
 
@@ -12,7 +15,10 @@ CONNECTING_S = 10.0
 
 
 def witnesses(nodes: VoterCount) -> list[Status]:
-    """Return the nodes whose word shows that a leader serves, although it or its majority does not answer here."""
+    """Return the nodes whose status shows that a leader serves, although it or its majority is unseen.
+
+    Only nodes of the newest term count, and only if less than half of their election timeout has passed.
+    """
     side = main_side(nodes.known.values())
     term = max((each.term for each in side), default=0)
     current = [each for each in side if each.term == term and each.election_timer_ms < each.election_timeout_ms / 2]
@@ -20,14 +26,16 @@ def witnesses(nodes: VoterCount) -> list[Status]:
 
 
 def broken_links(nodes: VoterCount) -> list[tuple[NodeId, NodeId]]:
-    """Return the pairs of voters that both answer, here or to the leader, while one cannot connect to the other."""
+    """Return the pairs of voters that cannot connect to each other, although both answer this client or the leader."""
     settled = [nodes.known[name] for name in nodes.answering if nodes.known[name].uptime_s >= CONNECTING_S]
     unseen = [name for name in nodes.down if any(_hears_as_leader(each, name) for each in settled)]
-    return [(one.node, name) for one in settled for name in unseen if name in one.unconnected] + [
+    to_unseen = [(one.node, name) for one in settled for name in unseen if name in one.unconnected]
+    among_answering = [
         (one.node, other.node)
         for one, other in combinations(settled, 2)
         if one.generation == other.generation and (one.node in other.unconnected or other.node in one.unconnected)
     ]
+    return to_unseen + among_answering
 
 
 def connected_spare(nodes: VoterCount) -> int:
@@ -52,11 +60,13 @@ def about_slow_nodes(nodes: VoterCount) -> str:
 
 
 def _hears_as_leader(status: Status, node: NodeId) -> bool:
+    """Return whether `status` is that of an established leader which reports no trouble with reaching `node`."""
     reports = status.role == Role.LEADER and node in status.voters and status.role_s >= CONNECTING_S
     return reports and node not in status.hindered and node not in status.unconnected
 
 
 def _has_unseen_majority(status: Status, nodes: VoterCount) -> bool:
+    """Return whether `status` is that of a leader which has a majority only if its unseen voters are counted."""
     if status.role != Role.LEADER or not status.voters or status.role_s < ARRIVING_S:
         return False  # A new leader, or one up to version 0.10, does not report its silent members.
     unseen = [name for name in nodes.down if name not in status.hindered]

@@ -53,8 +53,9 @@ def file_warnings(
 ) -> dict[NodeId, list[str]]:
     """Return, for each node on this host, warnings about running settings that differ from its configuration file.
 
-    A variable that only replaces a default is no difference, unless the command shows another value in section `shown`.
-    With `is_job_restart`, only those settings of scripts count that a restart of the job does not apply.
+    An environment variable that only replaces a default does not count as a difference. It does count if the command
+    prints the section `shown` of the configuration, and would print another value there. With `is_job_restart`, only
+    those settings of hooks count that a restart of the job does not apply.
     """
     found = {}
     own = settings_of(config) if shown else {}
@@ -80,6 +81,7 @@ def file_warnings(
 
 
 def _is_edited_env_file(key: str, runs: Setting, wanted: Setting) -> bool:
+    """Return whether a setting that differs is an `env_file` with the same path, so that only its content differs."""
     return key.endswith(".env_file") and runs.value == wanted.value
 
 
@@ -89,6 +91,7 @@ def restart_advice(report: Report) -> str:
 
 
 def _describe(key: str, runs: Setting, wanted: Setting, report: Report) -> str:
+    """Return the warning for a setting with which a node `runs` while its file has `wanted`, with the fix."""
     if key.endswith(".env_file") and wanted.is_unread_file:
         return f"{key}: {wanted}; repair that file before any restart, since the node does not start without it"
     what = "other variables than the file has" if runs.value == wanted.value else f"{runs}, but the file has {wanted}"
@@ -134,6 +137,7 @@ def job_warning(answers: Answers) -> str:
 
 
 def _has_script(report: Report, event: str) -> bool:
+    """Return whether the user has configured the hook for `event` on a node."""
     setting = report.settings.get(f"hooks.{event}.run", Setting())
     return setting.value is not None and setting.origin != DEFAULT_OF_UP
 

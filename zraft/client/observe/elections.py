@@ -20,8 +20,10 @@ from zraft.wire.events import Event
 
 ELECTION_KINDS = ["vote", "candidacy"]
 """The kinds of events that report candidacies."""
-WON, UNKNOWN = "won", "unknown"
-"""Outcomes of a candidacy. The others come from the node's event."""
+WON = "won"
+"""The outcome of the candidacy that has won its term."""
+UNKNOWN = "unknown"
+"""The outcome of a candidacy whose end is not recorded. All other outcomes come from the node's event."""
 
 
 class Candidacy(msgspec.Struct, frozen=True):

@@ -8,10 +8,10 @@ from zraft.wire.fitness import BY_COMMAND, RELUCTANT
 
 
 class Ending(StrEnum):
-    """The values are those of ``zraft job history --json``."""
+    """The reason for an end. The values are those of ``zraft job history --json``."""
 
     CRASH = "crash"
-    """The script has failed by itself, or has exceeded its time limit."""
+    """The job has failed by itself, or has exceeded its timeout."""
     CANNOT_START = "cannot_start"
     CHECK_FAILED = "check_failed"
     HOST_LOST = "host_lost"
@@ -21,7 +21,7 @@ class Ending(StrEnum):
     CUT_OFF = "cut_off"
     """By its own record, the node has lost its majority."""
     UNFIT = "unfit"
-    """The node had another fault, as of its disk or its link."""
+    """The node had another fault, for example of its disk or its network link."""
     TRANSFER = "transfer"
     DRAIN = "drain"
     FAILBACK = "failback"
@@ -42,10 +42,11 @@ _TRANSFERS = {
     "drained": Ending.DRAIN,
     "health check fails": Ending.CHECK_FAILED,
 }
+"""The ending, by the reason that a leader sends with a leadership transfer."""
 
 
 def failure_in(why: str) -> str:
-    """Return how the script has failed by the text of a transfer, such as ``exit code 3``; empty if it does not say."""
+    """Return how the job has failed, such as ``exit code 3``, from the reason for a transfer; empty if it has none."""
     found = re.fullmatch(r"leader script failed \((.+)\)", why)
     return found[1] if found else ""
 

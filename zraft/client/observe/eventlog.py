@@ -57,7 +57,7 @@ class Past(NamedTuple):
     """The recorded events that `read_past` has collected, and the nodes that did not answer."""
 
     streams: list[list[Event]]
-    """The events of each reading that found any, in the order in which the node recorded them."""
+    """The events of each file that had any, in the order in which the node recorded them."""
     readings: "list[Reading]"
     """The position reached in each file, for `follow`. For a silent node this is the start of the file."""
     silent: list[NodeId]
@@ -224,7 +224,9 @@ class Reading:
         except msgspec.ValidationError as error:
             self.problem = f"its answer cannot be decoded: {error}"
             return []
-        self._serial, self._offset, self.more = page.serial, page.offset, page.more
+        self._serial = page.serial
+        self._offset = page.offset
+        self.more = page.more
         return [event for line in page.events if (event := self._decode_new(line)) is not None]
 
     def selects(self, event: Event) -> bool:
@@ -294,17 +296,17 @@ class _PastReader:
         for reply in self.channel.replies():
             if reply.id == self._id:
                 self.streams[self._at] += self.readings[self._at].take(reply)
-                self._at += not self.readings[self._at].more
+                self._at += not self.readings[self._at].more  # At the end of a file, go on to the next reading.
                 self._id, self.deadline = None, now + (BUSY_S if reply.outcome == Outcome.REFUSED else 0)
-        if isinstance(self.channel.mistake, Misdirected | OtherCluster) or (
-            self._id is not None and now >= self.deadline
-        ):
+        is_wrong_node = isinstance(self.channel.mistake, Misdirected | OtherCluster)
+        if is_wrong_node or (self._id is not None and now >= self.deadline):
             self.is_silent = True
         elif now >= self.deadline and not self.is_done:
             self._ask(self._timeout_s)
 
     def _ask(self, within_s: float) -> None:
-        self._id, self.deadline = self.channel.send(self.readings[self._at].question()), monotonic() + within_s
+        self._id = self.channel.send(self.readings[self._at].question())
+        self.deadline = monotonic() + within_s
         self.is_silent = self._id is None  # The name of its host cannot be looked up.
 
 
@@ -343,7 +345,8 @@ class FollowedFile:
             event for reply in heard.replies if reply.id == self.question_id for event in self.answered(reply, now)
         ]
         if heard.has_connected:  # The request in flight may be lost.
-            self.question_id, self.deadline = None, math.inf
+            self.question_id = None
+            self.deadline = math.inf
         return found
 
     def is_due(self, now: float) -> bool:
@@ -354,12 +357,15 @@ class FollowedFile:
         """Record that the request `id` was sent, and start its timeout; `id` is None if sending failed."""
         if self.question_id is None:
             self._unread_when_asked = list(self.unread)
-        self.question_id, self._may_have_more, self.deadline = id, False, now + REPEAT_S
+        self.question_id = id
+        self._may_have_more = False
+        self.deadline = now + REPEAT_S
 
     def answered(self, reply: Reply, now: float) -> list[Event]:
         """Process the answer; return the events to show."""
         found = self.reading.take(reply)
-        self.question_id, self.deadline = None, math.inf
+        self.question_id = None
+        self.deadline = math.inf
         self.unread = {key: event for key, event in self.unread.items() if not self.reading.has(event)}
         if not self.reading.more:
             found += self._take_unrecorded()

@@ -1,4 +1,8 @@
-"""The findings of the verdict's rules, and the one table that makes a verdict of them."""
+"""The health summary of a cluster, and how it is put together.
+
+The summary is called a *verdict*: a level such as OK, one line of text, and advice. Each rule in `verdict` checks one
+aspect of the cluster, and yields *findings*. The table `PRECEDENCE` orders them, and says whose advice is shown.
+"""
 
 from collections.abc import Iterable
 from enum import Enum, StrEnum, auto
@@ -12,20 +16,20 @@ class Level(StrEnum):
     """The overall health level of a cluster, from the best to the worst."""
 
     OK = "OK"
-    """All voters are up, and the leader script has a ready run, or is within an ordinary start."""
+    """All voters are up, and the job has a ready run, or is within an ordinary start."""
     DEGRADED = "DEGRADED"
     """The cluster serves, but needs attention.
 
-    A voter is not up, not healthy or unfit, nodes differ, addresses conflict, scripts are paused, a node stays out, two
-    clusters share an id, a link is broken, a node cannot write its text log or event file, or the leader script is not
-    ready or has no standby.
+    A voter is not up, not healthy or unfit, nodes differ, addresses conflict, hooks are paused, a node stays out, two
+    clusters share an id, a link is broken, a node cannot write its text log or event file, or the job is not ready or
+    has no standby.
     """
     FAILING = "FAILING"
     """The cluster serves, but the user's service does not: see `jobstate`."""
     NO_LEADER = "NO LEADER"
     """The cluster has no leader with a quorum, so nothing can be written."""
     SPLIT_BRAIN = splitbrain.SPLIT_BRAIN
-    """Two generations of the cluster serve, so two leader scripts run, and the data diverges."""
+    """Two generations of the cluster serve, so two instances of the job run, and the data diverges."""
 
 
 class Verdict(NamedTuple):
@@ -79,7 +83,7 @@ class Kind(Enum):
     JOB_FAULT = auto()
     """A fault of the job that is not the verdict's headline."""
     JOB_STATE = auto()
-    """What a job without a fault does."""
+    """The state of a job that has no fault."""
     TOLERANCE = auto()
     """How many failures the cluster tolerates, if the headline does not say it."""
     NETWORK_CUT = auto()
@@ -88,7 +92,9 @@ class Kind(Enum):
     STRANGERS = auto()
     """Unrelated clusters with one id have leaders, as after a second bootstrap."""
     VOTER_OUT = auto()
+    """A voter refuses to take part in the cluster; see `Status.stays_out`."""
     CONFLICT = auto()
+    """A node reports a conflict of addresses."""
     WRONG_ADDRESSES = auto()
     OTHER_NODE_OUT = auto()
     UNRECORDED = auto()
@@ -104,7 +110,7 @@ class Shown(Enum):
     """Always, and before all other advice."""
     ALWAYS = auto()
     AS_ROOT_CAUSE = auto()
-    """Before the advice on the cluster, if it is the first root cause in the table."""
+    """Only if it is the first root cause in the table. It then precedes all other advice on the cluster."""
     AS_SYMPTOM = auto()
     """Unless there is a root cause, which would make this advice misleading."""
     AS_ONLY_NEWS = auto()

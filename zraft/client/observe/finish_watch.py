@@ -1,4 +1,8 @@
-"""Follows a planned stop for a command that waits for it. No I/O."""
+"""Follows a planned stop of the job, for a command that waits for it. No I/O.
+
+The job is *finishing* from the moment it is told to stop until it exits, at most for its stop grace. The command polls
+the nodes meanwhile, and each poll is a *look*.
+"""
 
 from collections.abc import Callable, Mapping
 from math import inf
@@ -23,7 +27,7 @@ def stop_grace_s(statuses: Mapping[NodeId, Status | None]) -> float:
 
 
 class FinishWatch:
-    """Tells `note` how far a finishing job has come, and if it was not allowed to finish."""
+    """Reports to `note` how far a finishing job has come, and whether it was killed or cut short."""
 
     def __init__(self, note: Callable[[str], object] = lambda _: None) -> None:
         self.finishing: Finishing | None = None
@@ -94,6 +98,7 @@ def _bad_end(before: Status, job: JobState) -> str:
 
 
 def _obstacle(job: JobState) -> str:
+    """Return why the job cannot start again: there is no leader, or no fit node. Empty if neither is the case."""
     if job.facts.leader is None:
         return "the leader was lost during the stop. Run: zraft status"
     words = explain(job) if job.cause is Cause.NO_FIT_NODE else None

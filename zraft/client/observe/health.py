@@ -91,6 +91,7 @@ class _Probe:
             self._endpoint = on_this_host(listening(config, node).client)
 
     def works(self) -> str:
+        """Check that the node is alive and healthy; return the line to print."""
         if waiting := self._greet():
             return f"{self._node} works; {waiting}"
         status = read_status(self._ask(StatusRequest, self._silence).result)
@@ -99,6 +100,7 @@ class _Probe:
         return f"{self._node} works"
 
     def reads(self) -> str:
+        """Check that the node is ready, by a linearizable read; return the line to print."""
         if waiting := self._greet():
             raise Unavailable(f"{self._node} is not ready: {waiting}")
         self._ask(EMPTY_READ, f"{self._node} is not ready: no leader has confirmed a read; see zraft status")
@@ -115,9 +117,11 @@ class _Probe:
 
     @property
     def _silence(self) -> str:
+        """The error message for a node that does not answer."""
         return f"{self._node or 'the node of this host'} does not answer at {self._endpoint}; start it, or see its log"
 
     def _ask(self, request: Callable[[int], Request], silence: str) -> Reply:
+        """Send one request, and return the successful reply. `silence` is the error message if no reply comes."""
         within_s = min(max(self.until - monotonic(), TIMEOUT_S), ATTEMPT_MAX_S)
         (reply,) = ask(
             self._cluster_id, {self._node: self._endpoint}, request, within_s, keyring=self._keyring

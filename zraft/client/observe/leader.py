@@ -97,7 +97,7 @@ def transfer(
             "leadership cannot be transferred: there is no leader; is a majority of the nodes up? zraft status"
         )
     request = functools.partial(TransferRequest, target=target)
-    if before.node == target:  # The leader refuses, but runs a failed leader script again at once.
+    if before.node == target:  # The leader refuses, but runs a failed leader hook again at once.
         ask_nodes(config, request, nodes=[target], timeout_s=max(0.0, until - monotonic()))
         watch.take(statuses, monotonic())
         return before
@@ -128,7 +128,10 @@ def transfer(
 def _await_job(
     config: Config, before: Leader, target: NodeId, watch: FinishWatch, until: float, *, extends: bool
 ) -> float:
-    """Wait while the job finishes before a transfer; return the deadline for the election."""
+    """Wait while the job finishes before a transfer; return the deadline for the election.
+
+    With `extends`, the deadline `until` moves on for as long as the job is finishing.
+    """
     while True:
         statuses = _ask_all(config)[1]
         now = monotonic()
@@ -182,6 +185,7 @@ class Leadership(Subscriptions):
         self._terms: dict[NodeId, int] = {}
         """The highest term of each node that has reported one."""
         self._terms_when_asked: dict[NodeId, int] = {}
+        """The term of each node when it was last asked. An answer with a lower term shows that it has lost its data."""
         self._forgetful: set[NodeId] = set()
         """Nodes whose term or leader contradicts earlier reports, which shows that they have lost their data."""
         self._settled_at = now_ms + SETTLING_MS
@@ -207,7 +211,7 @@ class Leadership(Subscriptions):
         Raises
         ------
         ClusterReplaced
-            Another cluster answers, or this one has begun anew. Its terms say nothing about those reported so far.
+            Another cluster answers, or this one was created again. Its terms say nothing about those reported so far.
         """
         for node, has_connected, events, replies in self.read(ready):
             self.meet(reply.result for reply in replies)

@@ -48,11 +48,13 @@ _STEPPED_DOWN = {
     "disk_stalled": "disk has stalled",
     "removed": "removed",
 }
+"""The text for each reason for which a leader steps down."""
 _BY_CAUSE: dict[str, str] = {
     Cause.TIMEOUT: "not heard by the others",
     Cause.NOTICE: "process ended",
     Cause.TRANSFER: "transferred",
 }
+"""The text for the end of a leadership, by the cause of the next election."""
 _ENDINGS: dict[str, Ending] = {
     "quorum_lost": Ending.CUT_OFF,
     "disk_stalled": Ending.UNFIT,
@@ -61,7 +63,7 @@ _ENDINGS: dict[str, Ending] = {
     Cause.NOTICE: Ending.NODE_DIED,
     Cause.TRANSFER: Ending.TRANSFER,
 }
-"""By the reason for stepping down, or the cause of the next election."""
+"""The ending, by the reason for stepping down or by the cause of the next election."""
 
 
 class LeaderPeriod(NamedTuple):
@@ -80,7 +82,7 @@ class LeaderPeriod(NamedTuple):
 
 
 class JudgedPeriod(NamedTuple):
-    """A period, and the kind of its end; None while it lasts."""
+    """A leadership, and why it has ended. `ending` is None while it lasts."""
 
     period: LeaderPeriod
     ending: Ending | None
@@ -100,6 +102,15 @@ class _Clue(NamedTuple):
     """A record that may explain the end of a leadership."""
 
     kind: str
+    """What the record says about the leader.
+
+    * ``gave up``, ``stepped down``: it has ended its leadership on purpose, or because it could not go on.
+    * ``script``: its leader hook has ended. `text` says how it has failed, if it has.
+    * ``stops``, ``ended``, ``started``, ``paused``, ``resumed``: what has happened to its process.
+    * ``cut``: fault injection has partitioned it from the nodes in `text`, or has healed that if `text` is empty.
+    * ``followed``, ``unheard``: the node in `text` follows it, or has stopped receiving its heartbeats.
+    * ``replaced``: nothing is known but the next election.
+    """
     at_ms: int
     text: str
     ending: Ending = Ending.UNKNOWN
@@ -209,7 +220,7 @@ def _own_clue(each: Decoded) -> _Clue | None:
 
 
 def _failure(run: HookEvent) -> str:
-    """Return how a script has failed, in the words of a transfer; empty if it has not."""
+    """Return how a leader hook has failed, in the words of a transfer; empty if it has not."""
     end = ScriptExit.of_event(run)
     return f"leader script failed ({end.describe()})" if end is not None and end.result is Result.FAILED else ""
 
@@ -217,6 +228,7 @@ def _failure(run: HookEvent) -> str:
 def _period(
     won: _Won, following: _Won | None, clues: Sequence[_Clue], slow: Iterable[tuple[Event, RoleEvent]]
 ) -> JudgedPeriod:
+    """Return the leadership that began with the election `won`, with the end that the clues show."""
     until = inf if following is None else following.at_ms
     end = _end(clues, until, following)
     if end is None:

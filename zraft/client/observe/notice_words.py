@@ -1,4 +1,8 @@
-"""The messages of ``zraft status --watch``: the level, where the job is and why it has moved, then the verdict."""
+"""Writes the messages of ``zraft status --watch``.
+
+A message has the health level, where the job is and why it has moved, and then the health summary. Its input is a
+`Sight`: the result of one poll of the cluster. `notices` decides which sights get a message.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -12,17 +16,18 @@ from zraft.text import one_line
 
 
 class Messages:
-    """Puts the sights that are told into words. `read_runs` is called only if the job's run has changed."""
+    """Writes the message for each reported `Sight`. `read_runs` is called only if the job's run has changed."""
 
     def __init__(self, read_runs: Callable[[], Sequence[JobRun]]) -> None:
         self._read_runs = read_runs
         self._before: Sight | None = None
-        """The sight with the run whose end is to be explained."""
+        """The earlier sight whose run the next message compares with the current one, to explain its end."""
         self._cause = ""
+        """The sentence of the last message on why the job has moved; empty if it had none."""
         self._last_level = Level.OK
 
     def next(self, sight: Sight, *, is_last_unsent: bool = False) -> str:
-        """Return the message. If it replaces one that has not been sent, it keeps the cause of that one."""
+        """Return the message for a sight. With `is_last_unsent`, it replaces the last message, and keeps its cause."""
         self._cause = self._why_moved(sight) or (self._cause if is_last_unsent else "")
         if sight.run is not None and (sight.stage is Stage.WORKS or self._before is None):
             self._before = sight
@@ -37,6 +42,7 @@ class Messages:
         return one_line("  ".join(filter(None, (*parts, verdict.text, joined(*news)))))
 
     def _why_moved(self, sight: Sight) -> str:
+        """Return a sentence on why the earlier run has ended; empty if it has not, or that is not worth reporting."""
         before = self._before
         if before is None or before.run is None or before.run == sight.run or sight.stage is Stage.GONE:
             return ""
@@ -49,7 +55,10 @@ class Messages:
 
 
 def _is_news(run: JobRun, sight: Sight) -> bool:
-    """Return whether to tell why a run has ended in place. A restart that has worked may be weeks old."""
+    """Return whether to report why a run has ended, although the job has stayed on its node.
+
+    A successful restart is not reported, since it may have happened weeks ago.
+    """
     if run.ending is Ending.RESTART:
         return sight.stage is not Stage.WORKS
     return run.ending is not Ending.RECYCLED

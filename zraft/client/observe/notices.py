@@ -1,6 +1,7 @@
-"""Decides when ``zraft status --watch`` tells a person of a change. No I/O.
+"""Decides when ``zraft status --watch`` reports a change. No I/O.
 
-Each `Sight` is compared with the last one that was told. So a change can be held back, but a lasting one is never lost.
+The command polls the cluster, and each poll gives a `Sight`. That is compared with the last sight that was reported,
+here called `told`. So the report of a change can be delayed, but a lasting change is never lost.
 """
 
 from collections.abc import Mapping
@@ -20,12 +21,13 @@ from zraft.raft.types import NodeId, Term
 from zraft.wire.requests import Status
 
 SETTLE_MS = 2_000
-"""How long a new state must last."""
+"""How long a new state must last before it is reported."""
 RESTLESS_MS = 15_000
-"""How long the last message may be wrong while no state lasts."""
+"""How long the last message may stay outdated while the state is flapping, so that none lasts for `SETTLE_MS`."""
 HANDOVER_MS = 120_000
-"""How long the steps of a handover are left out."""
+"""How long the intermediate steps of a handover go unreported."""
 BURST = 12
+"""How many messages may follow each other without a rate limit."""
 SPACING_MS = 60_000
 """After `BURST` messages in quick succession, the time between two."""
 _HANDOVER_CAUSES = (None, Cause.FINISHING, Cause.SLOW_HANDOVER, Cause.SLOW_START, Cause.CHECK_NOT_RECOVERED)
@@ -55,12 +57,12 @@ class Faulty(NamedTuple):
 
     @property
     def nodes(self) -> frozenset[NodeId]:
-        """All of them."""
+        """The nodes of all three groups."""
         return self.down | self.unfit | self.unrecorded
 
 
 class Sight(NamedTuple):
-    """What one look at the cluster has shown. Nothing in it has output of a script or check."""
+    """What one look at the cluster has shown. Nothing in it has output of a hook or check."""
 
     verdict: Verdict
     stage: Stage
@@ -136,23 +138,25 @@ def _stage(verdict: Verdict, job: JobState) -> Stage:
 
 
 class Notices:
-    """Takes each sight of the cluster, and picks those that a person should hear of."""
+    """Takes each sight of the cluster, and picks those to report."""
 
     def __init__(self) -> None:
         self._told: Sight | None = None
+        """The last sight that was reported."""
         self._seen: Sight | None = None
+        """The newest sight. `_seen_since_ms` is when its state and stage began."""
         self._seen_since_ms = 0.0
         self._outdated_since_ms = inf
         """Since when the last message has been wrong without a break."""
         self._restless_since_ms = inf
-        """The same, without a handover that was left out."""
+        """Like `_outdated_since_ms`, but the unreported steps of a handover do not count."""
         self._was_interrupted = False
         """Whether the job has been seen down since a message which said that it works."""
         self._spent_until_ms = -inf
-        """Each message moves this time on by `SPACING_MS`."""
+        """The state of the rate limit, a token bucket: each message moves this time on by `SPACING_MS`."""
 
     def take(self, sight: Sight, now_ms: float) -> bool:
-        """Return whether a message on this sight is due; it then counts as told."""
+        """Return whether a message on this sight is due; it then counts as reported."""
         if self._seen is None or sight.is_news_after(self._seen) or sight.stage is not self._seen.stage:
             self._seen_since_ms = now_ms
         self._seen = sight
@@ -168,6 +172,7 @@ class Notices:
         return True
 
     def _note(self, told: Sight, sight: Sight, now_ms: float) -> None:
+        """Update whether the job was interrupted, and since when the last message is outdated."""
         if told.stage is Stage.WORKS and sight.stage is not Stage.WORKS and sight.verdict.level != told.verdict.level:
             self._was_interrupted = True
         elif sight.stage is Stage.WORKS and sight.run == told.run:
@@ -186,6 +191,7 @@ class Notices:
         return told.verdict.level is not Level.OK
 
     def _due_ms(self, told: Sight, sight: Sight) -> float:
+        """Return when the next message is due; infinite if the last one is still right."""
         due_ms = self._outdated_since_ms + HANDOVER_MS
         if not _is_mere_step(told, sight):
             settled_ms = max(self._seen_since_ms + SETTLE_MS, self._outdated_since_ms)
@@ -194,6 +200,6 @@ class Notices:
 
 
 def _is_mere_step(told: Sight, sight: Sight) -> bool:
-    """Return whether a sight shows a handover that is on time, or one after an outage that was told."""
+    """Return whether a sight shows a handover that needs no message: one on time, or after a reported outage."""
     knows_of_outage = told.stage not in (Stage.WORKS, Stage.GONE) and told.verdict.level is not Level.OK
     return sight.stage is Stage.HANDOVER and (knows_of_outage or sight.verdict.level is Level.OK)

@@ -1,4 +1,4 @@
-"""``leader`` and ``follower`` in the place of a node's name."""
+"""Resolves the words ``leader`` and ``follower``, which commands accept in place of a node's name."""
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -34,12 +34,15 @@ def assign_roles(names: Sequence[str], answers: Mapping[NodeId, Status | None]) 
     """
     statuses = {name: each for name, each in answers.items() if each is not None}
     followers = (node for node in by_role(statuses, Role.FOLLOWER) if node not in names)
-    return [
-        name
-        if name in answers or name not in ROLES
-        else next(followers if name == Role.FOLLOWER else by_role(statuses, name), None)
-        for name in names
-    ]
+    nodes: list[NodeId | None] = []
+    for name in names:
+        if name in answers or name not in ROLES:
+            nodes.append(name)
+        elif name == Role.FOLLOWER:
+            nodes.append(next(followers, None))
+        else:
+            nodes.append(next(by_role(statuses, name), None))
+    return nodes
 
 
 def resolve_roles(config: Config, names: Sequence[str]) -> list[NodeId]:

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 PATIENCE_MS = 100
 """How long to hold back events while waiting for past ones: each event should be shown within 200 ms."""
 PARTIAL_PATIENCE_MS = 2_000
-"""The same for a subscription to some kinds only. It sees no gaps, so it would lose the past events in silence."""
+"""The same for a subscription to only some kinds. It cannot detect gaps, so it would lose past events unnoticed."""
 ASK_EVERY_MS = 1_000
 """The minimum interval between requests for missed events, so that a slow subscriber does not load the node."""
 _ALL_RECENT = RecentEvents(0, RECENT_MAX)
@@ -115,6 +115,7 @@ class Subscriptions:
                         self._replace(moved)
 
     def _meet_nodes(self, nodes: Iterable[Node]) -> None:
+        """Subscribe to each node that is new, or has announced other endpoints and is not connected at the old ones."""
         for node in nodes:
             known = self.nodes.get(node.id)
             has_moved = self._announced.setdefault(node.id, node) != node

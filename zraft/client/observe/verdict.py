@@ -1,7 +1,8 @@
 """Summarizes a cluster's health in one or two sentences: who leads, how many failures it tolerates, and what to do.
 
 Every display of the cluster's health calls `judge`. That is a pure function of the nodes' statuses, and of the
-supervisor's view of their processes. The rules here yield findings, and the table in `findings` says which comes first.
+supervisor's view of their processes. The summary is called a `Verdict`. Each rule here checks one aspect of the cluster
+and yields a `Finding` for it, and the table in `findings` says which comes first.
 """
 
 import re
@@ -85,6 +86,7 @@ def judge(
 
 
 def _with_leader(job: JobState, processes: Processes, leader: Status, before: NodeId | None) -> Iterator[Finding]:
+    """Yield the findings for a cluster that has a leader and a quorum, depending on the state of the job."""
     nodes = job.facts.nodes
     who = _who_leads(leader, before)
     tolerance = Finding(Kind.TOLERANCE, Level.OK, advice=(f"Quorum is intact; {_tolerance(nodes)}.",))
@@ -136,6 +138,7 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
 
 
 def _degraded_by(kind: Kind, *advice: str) -> list[Finding]:
+    """Return a DEGRADED finding with this advice; none if all of the advice is empty."""
     return [Finding(kind, Level.DEGRADED, advice=advice)] if any(advice) else []
 
 
@@ -154,7 +157,7 @@ def _notes(job: JobState, leader: Status) -> tuple[str, ...]:
 
 
 def _without_standby(nodes: VoterCount, leader: Status) -> str:
-    """Return a warning if only the leader has the script: the store survives its loss, but the service does not."""
+    """Return a warning if only the leader has the job: the store survives its loss, but the service does not."""
     others = {nodes.known[name].has_script for name in nodes.answering if name != leader.node}
     return "No other node has the job." if leader.has_script and others == {False} else ""
 
@@ -227,6 +230,7 @@ def _split_brain_steps(advice: str) -> tuple[str, ...]:
 
 
 def _strangers(nodes: VoterCount) -> Iterator[Finding]:
+    """Yield a finding if unrelated clusters with the same id each have a leader."""
     leaders = {each.generation: each.node for each in nodes.known.values() if each.leader == each.node}
     if len(leaders) > 1:
         advice = (
@@ -254,7 +258,7 @@ def _differences(nodes: VoterCount) -> Iterator[Finding]:
 
 
 def _failed_before(job: JobState, leader: Status) -> str:
-    """Return on which other nodes the leader script has failed when they led last; empty if on none."""
+    """Return on which other nodes the job has failed when they led last; empty if on none."""
     failed = [run.node for run in job.facts.runs_of_voters if run.state is RunState.FAILED and run.node != leader.node]
     return f"The job failed earlier on {listed(failed)}. Run: zraft job history" if failed else ""
 
@@ -263,6 +267,7 @@ def _failed_before(job: JobState, leader: Status) -> str:
 
 
 def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float | None) -> Finding:
+    """Return the finding for a cluster that cannot serve: no voter answers, it has no quorum, or it is electing."""
     is_lasting = leaderless_s is not None and leaderless_s >= 1
     writes = f"have been unavailable for {spoken(leaderless_s or 0)}" if is_lasting else "are unavailable"
     voters = nodes.voters
@@ -314,8 +319,16 @@ def _to_start(nodes: VoterCount, processes: Processes) -> tuple[str, ...]:
         return ("Start the nodes on their hosts, or start a local cluster. Run: zraft cluster up",)
     if not processes:
         count = len(_needed(nodes, down))
-        which = ("it" if count == 1 else "them") if count == len(down) else f"{count} of them"
-        where = "" if hosts else " on its host" if count == 1 else " on their hosts"
+        if count == len(down):
+            which = "it" if count == 1 else "them"
+        else:
+            which = f"{count} of them"
+        if hosts:
+            where = ""
+        elif count == 1:
+            where = " on its host"
+        else:
+            where = " on their hosts"
         return (f"{are(down)} unreachable. Start {which}{where}.", resort)
     failed = {name for name in down if name in processes and processes[name].state == "failed"}
     is_hopeless = bool(failed) and not nodes.voters.has_majority({*nodes.up, *down} - failed)
