@@ -45,7 +45,10 @@ def _with_outcome(function: Callable[[], object]) -> tuple[Callable[[], None], "
 
 
 async def close_in_thread(close: Callable[[], None]) -> None:
-    """Call a blocking `close` to its end, even if cancelled. A thread of the loop's pool would count as other work."""
+    """Run a blocking `close` in a new thread, where it continues even if this task is cancelled.
+
+    A thread of the loop's pool would not do, since a singleton would count it as `other_work` and delay its handover.
+    """
     if sys.is_finalizing():  # No thread can start any more, and `close` does not block.
         close()
         return
@@ -106,6 +109,7 @@ class _TaskRun(Run):
                 self._loop.call_later(max(self._grace_s, _CANCEL_INTERVAL_MIN_S), self._cancel_again)
 
     def _post(self, work: Callable[[], object]) -> None:
+        """Schedule a callback on the event loop from the singleton's thread; end the run if the loop is closed."""
         try:
             self._loop.call_soon_threadsafe(work)
         except RuntimeError:  # The loop is closed, so nothing can run here any more.
@@ -120,6 +124,7 @@ class _TaskRun(Run):
         self.workers.append(task)
 
     async def _serve(self) -> None:
+        """Supervise the run: start the task of the work, wait for the stop, cancel that task, and call `on_stop`."""
         self._register_task()
         self._make_current()
         work = asyncio.create_task(self._work())
@@ -141,7 +146,7 @@ class _TaskRun(Run):
 
         A loop that shuts down cancels this wait, but itself waits for the task. The lock must stay until then.
         """
-        # The work's own count proves nothing: timeouts and task groups raise it too.
+        # The work's own `cancelling()` proves nothing: timeouts and task groups increase it too.
         is_cancelled_by_shutdown = self.tasks[0].cancelling() and work.cancelling()
         if not is_cancelled_by_shutdown:
             work.cancel()
@@ -155,6 +160,7 @@ class _TaskRun(Run):
                 await asyncio.wait([work])
 
     async def _work(self) -> None:
+        """Run `on_start` or `run`; give up the lock if the callback fails, or if `run` returns before a stop."""
         self._register_task()
         run = self._callbacks.run
         has_returned = False
@@ -184,6 +190,7 @@ class _TaskRun(Run):
             await result
 
     async def _finish(self) -> None:
+        """Call `on_stop`, and then wait for the thread of a blocking `run`."""
         blocking = self._blocking
         is_running = blocking is not None and not blocking.done()
         await self._call_on_stop()
@@ -217,6 +224,7 @@ class _TaskRun(Run):
         return self._stopped.is_set() or bool(self.tasks[0].cancelling())
 
     async def _call(self, what: str, callback: Callback) -> bool:
+        """Call a callback, and await its result if necessary; log a failure, and return whether it has succeeded."""
         try:
             if callback is not None and inspect.isawaitable(result := callback()):
                 await result

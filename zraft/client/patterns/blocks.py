@@ -12,7 +12,7 @@ block still uses.
 
 A program may release inside a block, and call `acquire` again. The end of a ``with`` statement then releases that hold
 too, if the same thread or task has acquired it. In a generator that proves nothing: its thread or task also runs other
-code while the block is open. A hold that may belong to someone else is kept, with a warning.
+code while the block is open. A hold that may belong to other code is kept, with a warning.
 """
 
 import logging
@@ -26,7 +26,9 @@ from zraft.client.patterns.call_sites import CallSite
 from zraft.system.host import this_process
 
 Held = TypeVar("Held")
+"""What a block holds, also called a *hold*: the `Waiter` of a lock or a once, or the `Slot` of a semaphore."""
 _CONTEXT_PROBE: ContextVar[None] = ContextVar("zraft block")
+"""Tests whether two calls run in the same context: a token can be reset only in the context that has created it."""
 _UNIDENTIFIED = (
     "%s %s cannot tell which of its open blocks has ended, and delays the release until all of them have; "
     "use it directly in a with statement, or create one object for each block"
@@ -49,7 +51,11 @@ class Block(Generic[Held]):
         """What other code has acquired meanwhile, perhaps on behalf of this block."""
         self.process = this_process()
         self._keeper: Any = SimpleNamespace() if site is None or site.statement is None else site.statement
-        """Owns the token. That refers to the whole context, which a statement's finalizer must not keep alive."""
+        """The object that holds the token of `_CONTEXT_PROBE`.
+
+        The token refers to the whole context, which the finalizer of a ``with`` statement must not keep alive. So for
+        such a statement, the token is stored on its exit callback, to which this is a weak proxy.
+        """
         self._keeper.token = _CONTEXT_PROBE.set(None)
 
     def began_in_this_context(self) -> bool:

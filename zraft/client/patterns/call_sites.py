@@ -1,4 +1,11 @@
-"""Where `__enter__` or `__exit__` was called from. This is all that locks and semaphores read of Python's frames."""
+"""Finds where `__enter__` or `__exit__` was called from, so that `blocks` can match the two calls of a block.
+
+This is all that locks and semaphores read of Python's frames. The caller is one of three:
+
+* A ``with`` statement, or other code that calls the method directly.
+* An `ExitStack` or `AsyncExitStack`.
+* A *wrapper*: another context manager, whose own methods pass the calls on.
+"""
 
 import contextlib
 import inspect
@@ -60,7 +67,10 @@ class CallSite(NamedTuple):
 
 
 def call_site(lookup: object, depth: int) -> CallSite | None:
-    """Return the site of the call that lies `depth` frames above the caller; None if Python code has not made it."""
+    """Return the site of the call that lies `depth` frames above the caller; None if Python code has not made it.
+
+    `lookup` identifies the block's exit callback. It becomes `CallSite.callback` if an exit stack has made the call.
+    """
     frame = inspect.currentframe()
     for _ in range(depth + 1):  # A frame that refers to itself would outlive its call.
         frame = frame and frame.f_back
@@ -68,6 +78,7 @@ def call_site(lookup: object, depth: int) -> CallSite | None:
 
 
 def _site_of(frame: FrameType | None, lookup: object) -> CallSite | None:
+    """Return the site of the call that `frame` is making; for a wrapper, also follow the frames outwards."""
     if frame is None:
         return None
     code = frame.f_code

@@ -12,7 +12,7 @@ from zraft.machines.kv.commands import printable
 from zraft.system.host import this_process
 
 held: dict[tuple[int, int, bytes], Callable[[], bool]] = {}
-"""For each held singleton, by `identity`: a test of whether the calling thread or task is part of its work."""
+"""The singletons that hold their lock, by `identity`. Each value tells whether the caller is part of that work."""
 _log = logging.getLogger("zraft.singleton")
 
 

@@ -1,7 +1,7 @@
 """The exit methods of locks, semaphores and `once`, and the safety net of a plain ``with`` statement.
 
-Whoever enters a block looks up the exit method first, and keeps the result as its callback: a ``with`` statement on its
-stack, an exit stack in its list. Each lookup here returns a new function, which thus stands for one block.
+Before a ``with`` statement or an exit stack enters a block, it looks up the exit method, and keeps the result as the
+block's *exit callback*. Here each lookup returns a new function, which therefore identifies one block.
 
 A signal handler may raise an exception between any two instructions, so no ``try`` can protect all of `__enter__` and
 `__exit__`. But a ``with`` statement drops its callback when it is over. So when the callback has ended or is freed,
@@ -24,7 +24,7 @@ _FINALIZERS_MAX = 16
 
 
 class _Lifetime:
-    """Is freed with its `_ExitCallback`."""
+    """An object that is freed together with its `_ExitCallback`, so that finalizers can be attached to it."""
 
 
 class _Lookup:
@@ -33,7 +33,8 @@ class _Lookup:
     def __init__(self, instance: object, lifetime: _Lifetime) -> None:
         self.statement_on: int | None = None if instance is None else id(instance)
         """The id of the object, if a ``with`` statement may have made the lookup."""
-        self.site: CallSite | None = None  # Of that statement. Its exit reads no frame, since compiled code has none.
+        self.site: CallSite | None = None
+        """Where that statement has entered the block. The exit reuses this, since compiled code has no frame."""
         self.method: weakref.ref[Callable[..., object]]
         self._lifetime = weakref.ref(lifetime)
         self._finalizers: list[weakref.finalize[[], _Lifetime]] = []
@@ -87,6 +88,8 @@ def entry_site(manager: object) -> CallSite | None:
 
 
 def _new_exit(callback: _ExitCallback) -> Callable[..., None]:
+    """Return a new `__exit__` function, which belongs to one lookup."""
+
     def __exit__(
         self: "BlockManager", kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
@@ -100,6 +103,8 @@ def _new_exit(callback: _ExitCallback) -> Callable[..., None]:
 
 
 def _new_async_exit(callback: _ExitCallback) -> Callable[..., object]:
+    """Return a new `__aexit__` function, which belongs to one lookup."""
+
     async def __aexit__(
         self: "AsyncBlockManager",
         kind: type[BaseException] | None,

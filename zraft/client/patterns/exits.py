@@ -15,8 +15,9 @@ from zraft.system.host import this_process
 from zraft.system.threads import lives_in_threads
 
 _hooked: set[int] = set()
+"""The processes in which `call_at_end` has registered its callbacks."""
 _without_main_thread: set[int] = set()
-"""The processes whose main thread has ended. Like `_hooked`, a set and not a flag, since a fork copies it."""
+"""The processes whose main thread has ended. Both are sets and not flags, since a forked child inherits them."""
 
 
 def call_at_end(close: Callable[[], None]) -> None:
@@ -36,7 +37,7 @@ def call_at_end(close: Callable[[], None]) -> None:
             importlib.import_module(f"concurrent.futures.{pools}")
         threading._register_atexit(after_main_thread)  # type: ignore[attr-defined]
     if (util := sys.modules.get("multiprocessing.util")) is not None:  # Its children may skip `atexit`.
-        util.Finalize(None, close, exitpriority=100)  # Its pools end at 15.
+        util.Finalize(None, close, exitpriority=100)  # This precedes the end of its pools, at priority 15.
 
 
 def has_program_ended() -> bool:

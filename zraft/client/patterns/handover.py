@@ -1,7 +1,8 @@
-"""Keeps the key of a closed singleton for as long as its work may go on, so that the program need not wait.
+"""Keeps the lock of a closed singleton for as long as its work may go on, so that the program need not wait.
 
-The key leaves its lease, and gets the rest of the grace period as a TTL. Standbys of all versions wait for that key.
-If a step fails, the lease expires by itself. That is late enough: work is stopped a grace period before it can expire.
+The singleton's key in the lock's queue is detached from its lease, and gets the rest of the grace period as a TTL.
+Standbys of all versions wait for that key. If a step fails, the lease expires by itself. That is late enough: work is
+stopped a grace period before the lease can expire.
 """
 
 from copy import copy
@@ -19,7 +20,7 @@ from zraft.system.clock import boot_ms
 
 
 class LateHandover:
-    """Takes over the key of a holder, whose client has forgotten the lease.
+    """Takes over the key and the lease of a lock holder, after its client has stopped renewing that lease.
 
     With `outlives_client`, a connection of its own renews the lease until `close`.
     """

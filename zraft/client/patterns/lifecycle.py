@@ -15,8 +15,10 @@ from enum import Enum, auto
 from math import inf
 from typing import NamedTuple
 
-DELAY_MIN_MS, DELAY_MAX_MS = 1_000, 60_000
-"""The bounds of the exponential backoff after a singleton's failure. A run as long as the maximum resets it."""
+DELAY_MIN_MS = 1_000
+"""The first delay of the exponential backoff after a singleton's failure."""
+DELAY_MAX_MS = 60_000
+"""The longest delay of that backoff. A run that lasts this long resets the backoff."""
 RETRY_MS = 500
 """How long a singleton waits before it queues again while the cluster is unavailable."""
 
@@ -34,7 +36,10 @@ class State(Enum):
     OVERDUE = auto()
     """A callback has outlasted the grace period."""
     RELEASED = auto()
-    """The lock is released, or left to a `LateHandover`. The singleton queues again after a delay and its callbacks."""
+    """The lock is released, or left to a `LateHandover`.
+
+    The singleton queues again once its delay is over and its callbacks have returned.
+    """
     CLOSED = auto()
 
 
@@ -78,6 +83,7 @@ class Lifecycle:
         return self.state is not before
 
     def _next(self, facts: Facts) -> tuple[State, float]:  # noqa: PLR0911 - a return for each transition
+        """Return the next state, which may be the current one, and its deadline."""
         now = facts.now_ms
         is_due = facts.now_ms >= self.due_ms
         may_run = facts.has_lock and not facts.is_closing and now < facts.may_run_until_ms
@@ -111,6 +117,7 @@ class Lifecycle:
         return self.state, self.due_ms
 
     def _end_holding(self, facts: Facts) -> tuple[State, float]:
+        """Return the transition to RELEASED after a run, with a backoff if the work has quit."""
         if facts.gives_way or facts.now_ms - self._started_ms >= DELAY_MAX_MS:
             self._delay_ms = 0
         return State.RELEASED, facts.now_ms + (self._longer_delay() if facts.has_quit else 0)

@@ -12,7 +12,7 @@ from zraft.machines.kv.commands import LEASE_S_MAX
 class LockTimes(NamedTuple):
     """The grace period, safety margin and clock drift that determine when work under a lock must stop.
 
-    The margin and the drift are those configured for leader scripts.
+    The margin and the drift are those configured for the job.
     """
 
     grace_ms: float

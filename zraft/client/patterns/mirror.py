@@ -1,7 +1,7 @@
 """`Mirror`: the entries under a prefix, in memory, for a cached `DistDict`.
 
-A thread follows a watch. What this process writes or reads by itself is noted at once, with its revision; the watch
-then skips what is older for that key. So a key never goes back to an earlier value.
+A thread applies the changes of a watch. What this process itself writes or reads is cached at once, with its revision.
+Older changes of that key, which the watch may deliver later, are skipped. So a key never goes back to an earlier value.
 """
 
 import logging
@@ -23,7 +23,7 @@ _log = logging.getLogger(__name__)
 
 
 def is_item(prefix: str | bytes, entry: KeyValue) -> bool:
-    """Return whether an entry under the prefix of a dict is one of its items."""
+    """Return whether an entry is an item of a dict. Without a prefix, the keys of locks and of `Once` are not."""
     return bool(prefix) or not is_coordination_entry(entry)
 
 
@@ -110,6 +110,7 @@ class Mirror:
         return found.entries
 
     def _check(self) -> None:
+        """Raise the error that has stopped the cache, if any. After a fork, reload the cache and start its thread."""
         if self._failure is not None:
             raise type(self._failure)(str(self._failure))
         if self._process != this_process():
@@ -121,6 +122,7 @@ class Mirror:
             self._begin()
 
     def _begin(self) -> None:
+        """Start the thread that follows the watch, once in each process."""
         with self._lock:
             if self._process != this_process():
                 self._closed, self._process = threading.Event(), this_process()
@@ -132,6 +134,7 @@ class Mirror:
         self._replace(found.entries, found.revision)
 
     def _replace(self, found: list[KeyValue], revision: int) -> None:
+        """Make `found`, all entries as of `revision`, the content of the cache, except for keys that are newer."""
         entries = {entry.key: entry for entry in found}
         with self._lock:
             self._take(((key, entries.get(key)) for key in {*self._entries, *entries}), revision)
@@ -156,6 +159,7 @@ class Mirror:
                 self._skipped.add(key)
 
     def _run(self, process: int) -> None:
+        """Follow the watch until the cache is closed; after an error, read all entries again first."""
         must_load = False
         while not self._closed.is_set() and self._caller.is_open:
             try:

@@ -1,7 +1,7 @@
 """`Once`: work that succeeds a single time for each name.
 
-Whoever has the lock of that name, and finds no record, does the work. The record is written by a transaction that needs
-the lock.
+A success is recorded in a key of the store. A program that holds the lock of that name, and finds no such record, does
+the work. It then writes the record with a transaction that succeeds only while it still holds the lock.
 """
 
 import sys
@@ -88,6 +88,7 @@ class Once(BlockManager):
         return self._begin_block(None)
 
     def _begin_block(self, site: CallSite | None) -> Program[bool]:
+        """Return whether the caller must do the work. The record is checked before and after the wait for the lock."""
         waiter = None
         attempt = Attempt(self._wait_s, threading.Event(), in_block=True)
         if site is not None and site.if_interrupted is not None:
@@ -170,4 +171,5 @@ class Once(BlockManager):
         return Compare(self._key, "version", "=", 0)
 
     def _transaction(self, parts: Nested) -> Call[TransactionResult]:
+        """Return the call for a transaction whose keys expire after `keep_s`, if that was given."""
         return Call(commands.MACHINE, expiring(self._keep_ms, encoded(*parts)), commands.decode_transaction)

@@ -1,7 +1,8 @@
-"""Tells by public calls whether anything but a singleton's callbacks can be at work in this process.
+"""Tells whether a singleton's work may still go on in this process, after its callbacks have returned.
 
-Python does not tell for whom a thread, task or child works, or whether it is idle. So each of them counts. So does a
-child that has ended during the run, and the mere import of gevent, eventlet or trio.
+The callbacks may have started threads, tasks or child processes. Python's public API does not tell for which code these
+work, or whether they are idle. So each of them counts as possible work. So does a child that has ended during the run,
+and the mere import of gevent, eventlet or trio.
 """
 
 import resource
@@ -26,9 +27,10 @@ _closers: list[tuple[threading.Thread, "AbstractEventLoop | None", object]] = []
 
 @contextmanager
 def leaving() -> Iterator[None]:
-    """State that the calling thread or task has left the ``with`` block of its work, or the program.
+    """Declare, during a block, that the calling thread or task has finished its work, and so does not count.
 
-    Any other caller of ``close`` may be in the middle of a step, and so is the code that a signal has interrupted.
+    That is known if it is leaving the ``with`` block of its work, or the program. Any other caller of ``close`` may be
+    in the middle of a step, and so may the code that a signal handler has interrupted.
     """
     if is_in_signal_handler():
         yield
@@ -46,7 +48,7 @@ def leaving() -> Iterator[None]:
 
 
 class OtherWork:
-    """The possible work beside one run of a singleton. Create this object before the run begins."""
+    """Detects work other than the callbacks of one run of a singleton. Create this object before the run begins."""
 
     def __init__(self) -> None:
         self._ended_children = resource.getrusage(resource.RUSAGE_CHILDREN)

@@ -1,4 +1,7 @@
-"""Which slots of a shared semaphore each thread or task has acquired."""
+"""Tracks which slots of a shared semaphore each thread or task has acquired.
+
+The record is a context variable. So a new task inherits a view of the slots of the task that has created it.
+"""
 
 import sys
 import threading
@@ -12,9 +15,11 @@ class _Owner(NamedTuple):
     """The semaphore slots of one thread or task. A new task sees its creator's until it acquires a slot itself."""
 
     identity: object
+    """The thread or task to which this record belongs; see `_identity`."""
     own: "WeakKeyDictionary[object, list[Any]]"
-    """The slots by semaphore, the newest last."""
+    """The slots that it has acquired itself, by semaphore, the newest last."""
     inherited: "WeakKeyDictionary[object, list[Any]]"
+    """The slots of its creators, by semaphore."""
 
 
 _OWNER: ContextVar[_Owner | None] = ContextVar("owner", default=None)
@@ -40,6 +45,7 @@ def known_slots(semaphore: object) -> tuple[list[Any], bool]:
 
 
 def _identity() -> object:
+    """Return what identifies the caller: a weak reference to its asyncio task, or else the id of its thread."""
     current_task = getattr(sys.modules.get("asyncio"), "current_task", None)
     with suppress(RuntimeError):  # No event loop runs.
         if current_task is not None and (task := current_task()) is not None:

@@ -23,11 +23,15 @@ from zraft.wire.waiting import readable
 
 _WATCHED_MAX = 32
 """How many processes a standby watches at a time; each takes a descriptor."""
-_POLL_S, _RETRY_S = 0.05, 0.5
-"""The polling interval for a process that has no descriptor, and the delay before retrying a key's deletion."""
+_POLL_S = 0.05
+"""The polling interval for a process that has no descriptor."""
+_RETRY_S = 0.5
+"""The delay before the deletion of a key is retried."""
 
 
 class _Ahead(NamedTuple):
+    """A process of this host that is ahead in the queue: its key, its identity, and the name of its witness."""
+
     entry: KeyValue
     process: Identity
     witness: str
@@ -89,6 +93,7 @@ class Reaper:
                 os.close(descriptor)
 
     def _remove(self, ended: list[_Ahead]) -> None:
+        """Delete the keys of ended processes whose witness allows it, and remove their witnesses."""
         for entry, process, name in ended:
             # Check after the process has ended, since version 0.12 may mark its witness at the last moment.
             if witness.is_unmarked(name):

@@ -13,7 +13,7 @@ from zraft.system.clock import boot_ms
 log = logging.getLogger("zraft.singleton")
 """The logger of singletons, without a `NullHandler`.
 
-Nobody waits for a singleton, so its failures must show even without a setup of `logging`.
+No caller waits for a singleton, so its failures must show even without a setup of `logging`.
 """
 Callback = Callable[[], object] | None
 AT_ONCE_MS = 500
@@ -96,8 +96,9 @@ class Run(ABC):
     def _quit(self, *, has_returned: bool, blocks: bool) -> bool:
         """Report that the work has ended by itself, to give up the lock; return whether to call `on_stop`.
 
-        A stop that comes too late may stay pending, as in `socketserver`, and end the next blocking `run` at once. That
-        run has had its stop. Another stop would spoil each later run.
+        If `on_stop` is called after a blocking `run` has ended, its effect may stay pending, as in `socketserver`, and
+        end the next `run` at once. That next run gets no `on_stop` of its own, which would again stay pending, and so
+        end every later run too.
         """
         if has_returned:
             log.warning("singleton %s: run has returned, so this process gives up its lock", self._name)
@@ -150,6 +151,7 @@ class ThreadRun(Run):
         """Do nothing, since Python cannot interrupt a thread."""
 
     def _start(self) -> None:
+        """Call `on_start`, in the run's thread; call `on_stop` again if the stop has come meanwhile."""
         before = threading.enumerate()
         has_returned = self._call("on_start", self._callbacks.on_start)
         self._spawned = {*threading.enumerate()}.difference(before)
@@ -168,6 +170,7 @@ class ThreadRun(Run):
             self._end()
 
     def _block(self) -> None:
+        """Call `run`, in the run's thread; if it ends before a stop, give up the lock."""
         has_returned = self._call("run", self._callbacks.run)
         with self._lock:
             was_stopped = self._is_stopped
@@ -178,6 +181,7 @@ class ThreadRun(Run):
         self._end()
 
     def _call(self, what: str, callback: Callback) -> bool:
+        """Call a callback; log a failure, and return whether it has succeeded."""
         self._make_current()
         try:
             if callback is not None and inspect.iscoroutine(result := callback()):

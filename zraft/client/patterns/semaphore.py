@@ -29,7 +29,10 @@ from zraft.system.host import this_process
 
 SLOTS_MAX = 10_000
 SETTLE_MS = 2_000
-"""How long a non-blocking or timed-out acquire, for which a slot is free, waits for an earlier waiter to take one."""
+"""How long an `acquire` waits beyond its timeout if a slot is free for it, but an earlier waiter must choose first.
+
+This applies to a non-blocking call too.
+"""
 _LOOK_S = 0.2
 _log = logging.getLogger(f"zraft.{SEMAPHORE}")
 
@@ -81,6 +84,7 @@ class _SlotWaiter(Waiter):
         return _LOOK_S if boot_ms() < self._seen[1] + SETTLE_MS else 0.0
 
     def _slot_of(self, entry: KeyValue) -> int | None:
+        """Return the slot that an entry of the queue holds, if any; warn if its process assumes another slot count."""
         note = read_note(entry.value)
         if note is not None and note.slots not in (0, self._slots):
             name = printable(self.prefix[:-1])
@@ -151,6 +155,7 @@ class Semaphore(BlockManager):
 
     @property
     def _held(self) -> dict[Slot, None]:
+        """The slots that are held through this object in this process, oldest first."""
         return self._by_process.setdefault(this_process(), {})
 
     @property
@@ -172,7 +177,7 @@ class Semaphore(BlockManager):
 
     @property
     def token(self) -> int:
-        """The fencing token: higher than that of everyone who got a slot before."""
+        """The fencing token: higher than that of every earlier holder of a slot."""
         return self.own_slot.token
 
     @property

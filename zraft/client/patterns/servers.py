@@ -1,4 +1,8 @@
-"""Warns of web servers' processes that import a program, but are the wrong place for a client or a singleton."""
+"""Warns if a client or a singleton is created in the wrong process of a web server.
+
+Some servers also import the program in a process that serves no requests, such as uWSGI's master or the parent process
+of an auto-reloader.
+"""
 
 import functools
 import logging

@@ -96,11 +96,14 @@ class Singleton:
         self._life = Lifecycle(times.grace_ms)
         self._process = this_process()
         self._closing = threading.Event()
+        """Set when the singleton is told to close."""
         self._woken = threading.Event()
         self._closed = threading.Event()
+        """Set when `close` may return."""
         self._ended = threading.Event()
         """Set when the lock is released. That is later than `_closed` only if a callback is overdue."""
         self._active: Lease | None = None
+        """The lock's lease while the work may run; otherwise None."""
         self._holder: StandbyWaiter | None = None
         self._is_in_outage = False
         self._has_named_holder = False
@@ -191,6 +194,7 @@ class Singleton:
     # -- the singleton's thread ----------------------------------------------------------------------------------------
 
     def _main(self) -> None:
+        """Drive the state machine until it is closed, and carry out the action of each state that it enters."""
         life = self._life
         actions = {
             State.QUEUED: self._queue,
@@ -203,7 +207,7 @@ class Singleton:
             self._queue()
             while life.state is not State.CLOSED:
                 if not life.advance(facts := self._facts()):
-                    self._nap(facts)
+                    self._sleep(facts)
                 elif life.state in actions:
                     actions[life.state]()
         finally:
@@ -233,7 +237,8 @@ class Singleton:
             now_ms=boot_ms(),
         )
 
-    def _nap(self, facts: Facts) -> None:
+    def _sleep(self, facts: Facts) -> None:
+        """Do the periodic checks of the current state; then sleep until its deadline or a wakeup."""
         if self._life.state is State.RUNNING:
             warn_of_reloader(self._name)
         elif self._life.state is State.OVERDUE and self._holder is not None:
@@ -244,6 +249,7 @@ class Singleton:
         halt_unless(self._process)
 
     def _queue(self) -> None:
+        """Wait for the lock. Afterwards `_holder` is set, unless the wait has failed or the singleton is closing."""
         try:
             waiter = self._lock.join(b"", None, self._closing)
         except ZraftError as error:
@@ -259,6 +265,7 @@ class Singleton:
             self._has_named_holder = False
 
     def _note_error(self, error: ZraftError | None) -> None:
+        """Set `error`. While the work has never started and the error is unread, the client gets it too."""
         if error is not None:
             self._caller.unread_errors[self] = error
         self._error = error
@@ -266,6 +273,7 @@ class Singleton:
             self._caller.unread_errors.pop(self, None)
 
     def _note_failure(self, error: ZraftError) -> None:
+        """Log a failed wait for the lock. An outage is logged once; anything else also becomes the `error`."""
         is_temporary = isinstance(error, Unavailable | OutcomeUnknown | SessionExpired | LeaseNotFound)
         was_in_outage = self._is_in_outage
         self._is_in_outage = is_temporary and type(error) is not ClusterReplaced
@@ -276,6 +284,7 @@ class Singleton:
             log.warning("singleton %s waits for the cluster: %s", self._name, error)
 
     def _note_holder(self, first: KeyValue, is_next: bool) -> None:
+        """Record that this process waits behind the entry `first`; `is_next` says that no other is in between."""
         self.was_standby |= not (is_next and first.deadline_ms)
         self._is_in_outage = False
         key = f"the key {printable(first.key)}"
@@ -350,6 +359,7 @@ class Singleton:
         return self._run is not None and not (self._run.has_ended or self._run.has_quit)
 
     def _hand_over_late(self, waiter: StandbyWaiter) -> None:
+        """Pass the lock to a `LateHandover`, which keeps it until the callbacks and the grace period have ended."""
         self._caller.keeper.forget(waiter.lease)
         self._lock.end(waiter)
         outlives_client = self._awaits_callbacks() or not self._caller.is_open
@@ -357,7 +367,7 @@ class Singleton:
             with closing(LateHandover(self._caller, waiter, outlives_client=outlives_client)) as handover:
                 while self._awaits_callbacks() and not handover.lease.lost.is_set():
                     self._closed.set()
-                    self._nap(self._facts())
+                    self._sleep(self._facts())
                     self._interrupt_if_lost(handover.lease)
                 handover.release_at(self._life.keeps_key_until_ms)
         except (ZraftError, RuntimeError) as error:  # From 3.12 on, Python starts no thread during its exit.
@@ -368,4 +378,5 @@ class Singleton:
         return not self._is_fast and self._other_work.is_possible(self._run.workers)
 
     def _stops_ms(self, lease: Lease) -> float:
+        """Return when the work must be told to stop, unless the lease is renewed before."""
         return self._times.until_ms(lease.confirmed_ms, lease.ttl_s) - self._times.grace_ms

@@ -1,4 +1,8 @@
-"""The lock of a singleton. Its key names the process, and a standby watches the processes ahead in the queue."""
+"""The lock of a singleton.
+
+A *standby* is a process that waits for this lock. Each key in the queue names its process, so a standby can watch the
+processes ahead of it, and remove the keys of those that have died; see `reaper`.
+"""
 
 import re
 from collections.abc import Callable
@@ -20,6 +24,7 @@ from zraft.system.identity import own_identity
 Report = Callable[[KeyValue, bool], None]
 """A standby's callback, which gets the holder's entry, and whether the standby is next in the queue."""
 _AHEAD_MAX = 1_000
+"""How many entries of the queue are read at most."""
 
 
 class StandbyWaiter(Waiter):
@@ -55,11 +60,12 @@ class StandbyWaiter(Waiter):
         return not is_handed_over and super()._is_foreign(entry)
 
     def _before_waiting(self, attempt: Attempt) -> Program[None]:
+        """Report the lock holder, and start the `Reaper` if it has not been started and this system allows one."""
         own = own_identity() if self._reaper is None else None
         front = yield from self._front(1 if own is None else _AHEAD_MAX)
         if ahead := [each for each in front if each.create_revision < self.token]:
             self._report(ahead[0], ahead[0].key == self.behind)
-        if own is not None:  # No key can come ahead later.
+        if own is not None:  # One reaper is enough, since no later key can get ahead of this one.
             self._reaper = Reaper(self._kv, own, ahead)
 
     def poll_standby(self) -> bool:

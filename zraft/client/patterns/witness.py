@@ -14,7 +14,8 @@ from zraft.client.patterns.runs import log
 from zraft.system.host import this_process
 from zraft.system.identity import own_identity
 
-_PREFIX, _DIRECTORY = "zraft-singleton-", "/dev/shm"  # noqa: S108 - names are random, and created exclusively
+_PREFIX = "zraft-singleton-"
+_DIRECTORY = "/dev/shm"  # noqa: S108 - names are random, and created exclusively
 _ABANDONED_S = 86_400
 """A witness that has not been renewed for so long is left over from a crash."""
 
