@@ -15,6 +15,7 @@ BATCH_COUNT_MAX = 1_024
 BATCH_BYTES_MAX = 1 << 20
 """The maximum payload size of a batch. A single call may be larger."""
 DEFERRED = bytes([Answer.DEFERRED])
+"""A node's answer to a call that it has not carried out, and that must be sent again in the next batch."""
 
 
 class Lane:

@@ -222,11 +222,13 @@ class Connection:
         self._interrupt()
 
     def _interrupt(self) -> None:
+        """Wake the thread that sleeps in the event loop, and the I/O thread if it is idle."""
         if (alarm := self._alarm) is not None:
             alarm.ring()
         self._wake()
 
     def _wake(self) -> None:
+        """Wake the I/O thread if it is idle."""
         with suppress(RuntimeError):  # The I/O thread is already awake.
             self._idle.release()
 
@@ -304,6 +306,7 @@ class Connection:
 
 
 def _has_ended(future: Future[Any], within_s: float) -> bool:
+    """Wait at most `within_s` for a future; return whether it is done."""
     with suppress(TimeoutError):
         future.exception(within_s)
     return future.done()

@@ -1,4 +1,8 @@
-"""The sockets of a client, and the event loop that serves them for its `ClientSession`."""
+"""The sockets of a client, and the event loop that serves them for its `ClientSession`.
+
+A *link* is the connection to one node. A *hello* is the request to which a node answers with the cluster's id, nodes
+and limits. A client that was given only some endpoints, the *seeds*, learns the cluster that way.
+"""
 
 from collections.abc import Callable, Container
 from math import inf
@@ -27,8 +31,10 @@ if TYPE_CHECKING:
 
 LEARN_EVERY_S = 1.0
 """How often a busy client asks for the list of nodes. Over time, all nodes that it knew may leave the cluster."""
-PROBE_AFTER, PROBE_EVERY = 0.2, 0.04
-"""When a client starts to probe other nodes for a new leader, and how often, as fractions of an attempt's timeout."""
+PROBE_AFTER = 0.2
+"""When a client starts to probe other nodes for a new leader, as a fraction of an attempt's timeout."""
+PROBE_EVERY = 0.04
+"""The interval between those probes, as a fraction of an attempt's timeout."""
 PROBE_EVERY_MIN_S = 0.02
 REPLACE_AFTER = 2
 """After how many timeouts of an attempt a connection without acknowledgements is replaced."""
@@ -90,8 +96,10 @@ class EventLoop:
         """The cluster's id, endpoints and limits; None until they are known."""
         self._learn_at = monotonic() + LEARN_EVERY_S
         """When to ask for the list of nodes next. An answer that names an unknown leader triggers it earlier."""
-        self._probe_at, self._probes = inf, 0
-        """When to look for a silent leader next, and how often the other nodes were asked during this silence."""
+        self._probe_at = inf
+        """When to check next whether the leader is silent."""
+        self._probes = 0
+        """How often the other nodes were asked during the leader's current silence."""
         self._asked_for_nodes: dict[str, int] = {}
         """Links with an unanswered question for the list of nodes, and its id."""
         self._links: dict[str, Channel] = {}
@@ -245,6 +253,7 @@ class EventLoop:
         return False
 
     def _missed(self, name: str, now: float) -> None:
+        """Record that a link has refused a message because it is not connected, and why it is not."""
         self._has_missed = True
         if self._lookups is not None:
             self._lookups.resolver.look()
@@ -274,6 +283,7 @@ class EventLoop:
                 self._take_reports(name, now)
 
     def _take_reports(self, name: str, now: float) -> None:
+        """Read a link's socket monitor; if the connection has broken, retry the requests that wait there."""
         if self._links[name].take_reports():
             self._asked_for_nodes.pop(name, None)
             self._session.disconnected(name, now)
@@ -433,10 +443,12 @@ class EventLoop:
         self._poll_awaited(node)
 
     def _poll_awaited(self, *more: str) -> None:
+        """Poll only the links on which an answer is expected, and the links `more`."""
         self._readable = {*more, *self._session.awaited_nodes(), *self._asked_for_nodes} & set(self._links)
         self._choose_sources()
 
     def _choose_sources(self) -> None:
+        """Rebuild the list of sockets and descriptors to poll, from `_readable` and `_writable`."""
         self._sources = [(self._alarm.fileno(), IN)]
         for name in self._readable | self._writable:
             link = self._links[name]

@@ -163,6 +163,7 @@ class LeaseKeeper:
             self._connection.submit(revoking(number))
 
     def _end_abandoned(self, number: int, name: bytes, leave_queue: Callable[[], object] | None) -> None:
+        """Do the work that `abandon` has queued, in the keep-alive thread."""
         if leave_queue is not None:
             lock_log.warning("lock %s is released, because its with statement was interrupted", printable(name))
             leave_queue()
@@ -204,6 +205,7 @@ class LeaseKeeper:
         return [] if self._connection.is_inherited else [*self._given_back.values()]
 
     def _wake_at(self, due_ms: float) -> None:
+        """Start the keep-alive thread if necessary, or wake it if it would sleep beyond `due_ms`."""
         has_started = self._thread is not None and self._thread.ident is not None  # An interrupt may have come between.
         if not has_started and not self._is_closed:
             self._thread = own_thread("zraft-leases", self._run)
@@ -226,6 +228,7 @@ class LeaseKeeper:
                 self._submit(revoking(number), partial(self._revoked, number, None))
 
     def _revoked(self, number: int, first: Future[None] | None, call: Call[None]) -> None:
+        """Handle the end of a revocation: schedule a retry if necessary, and finish the future of a `first` attempt."""
         is_gone = isinstance(call.exception(), InvalidRequest | ClusterReplaced)  # Expired, or gone with its cluster.
         error = None if is_gone else call.exception()
         if error is None or isinstance(error, AccessDenied):

@@ -30,11 +30,13 @@ class Channels:
 
     def __init__(self, cluster_id: int, keyring: Keyring | None, patience_s: float = 0.0) -> None:
         self.purpose = _purpose(cluster_id, keyring)
+        """The cluster and the keys of these connections. The pool reuses them only for the same ones."""
         self._connector = Connector("survey", cluster_id, keyring)
         self._patience_s = patience_s
         self._open: dict[tuple[NodeId, str], Channel] = {}
         self._asked_at: dict[tuple[NodeId, str], float] = {}
         self._silent_since: dict[tuple[NodeId, str], float] = {}
+        """For each connection with an unanswered request: since when the node has not answered."""
 
     def to(self, node: NodeId, endpoint: str) -> tuple[Channel, float]:
         """Return a connection for a request to `node`, reopened if broken, and the minimum timeout for the answer."""

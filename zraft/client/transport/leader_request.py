@@ -54,7 +54,11 @@ class _Link(Channel):
 
     @property
     def awaits_retry_until(self) -> float:
-        """Until when the answer to a retry is worth a wait. A request with an unknown outcome stays unresolved."""
+        """Until when to wait for the answer to a retry, after the request's deadline has passed.
+
+        That is `LAST_ANSWER_S` after the node's last refusal. An answer that the outcome is unknown leaves its request
+        unresolved for good, so it counts only while a later request is unanswered.
+        """
         is_unanswered = self.reason.setback is Setback.SILENT
         answered_at = max(self.refused_at, self.doubted_at) if is_unanswered else self.refused_at
         return answered_at + LAST_ANSWER_S if self.unresolved else -inf
@@ -211,12 +215,13 @@ class LeaderClient:
             link.due_at = monotonic() + IN_PROGRESS_PAUSE_S
             return reply
         link.due_at = monotonic() + PAUSE_S
-        leads = self._links.get(reply.leader or "")
-        if (
+        leader_link = self._links.get(reply.leader or "")
+        leader_may_be_elsewhere = (
             reply.leader is not None
-            and leads is not link
-            and (leads is None or leads.reason.setback is not Setback.SILENT)
-        ):
+            and leader_link is not link
+            and (leader_link is None or leader_link.reason.setback is not Setback.SILENT)
+        )
+        if leader_may_be_elsewhere:  # It may have joined or moved, so ask for the list of nodes.
             self._hello_ids.add(link.send(requests.Hello(0)))
         return None
 

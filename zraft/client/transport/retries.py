@@ -11,8 +11,10 @@ from zraft.errors import (
 from zraft.raft.types import NodeId
 from zraft.wire import requests
 
-BACKOFF_LOWER_S, BACKOFF_UPPER_S = 0.005, 0.1
-"""The bounds of the backoff after a refusal, which keeps clients from flooding a cluster without a leader."""
+BACKOFF_LOWER_S = 0.005
+"""The first backoff after a refusal. The backoff keeps clients from flooding a cluster without a leader."""
+BACKOFF_UPPER_S = 0.1
+"""The longest backoff."""
 RANDOM = Random()  # noqa: S311 - only for the length of pauses
 
 
@@ -87,12 +89,14 @@ class PendingRequest:
     def back_off(self, now: float) -> None:
         """Make the next attempt due after a pause. The pause doubles each time, and is random to spread clients."""
         self._hints = 0
-        self.current, self.retry_at = None, now + self._backoff_s * self._random.uniform(0.5, 1.0)
+        self.current = None
+        self.retry_at = now + self._backoff_s * self._random.uniform(0.5, 1.0)
         self._backoff_s = min(2 * self._backoff_s, BACKOFF_UPPER_S)
 
     def wait_for_connection(self, now: float) -> None:
         """Make the next attempt due when a node connects, or after BACKOFF_UPPER_S if none reports a connection."""
-        self.needs_connection, self.retry_at = True, now + BACKOFF_UPPER_S
+        self.needs_connection = True
+        self.retry_at = now + BACKOFF_UPPER_S
 
     def wakes_at(self) -> float:
         """Return when the request needs attention if no answer arrives."""

@@ -50,9 +50,11 @@ class Route:
 
     def order_for_any(self, now: float, avoid: NodeId | None) -> list[NodeId]:
         """Return all nodes for a read that any may answer, best first. Followers precede the leader, to relieve it."""
+        # The leader's rank 0 becomes 1.5: after the other nodes, but before `avoid`.
         return sorted(self._nodes, key=lambda node: (self._rank(node, now, avoid) or 1.5, node == avoid))
 
     def _rank(self, node: NodeId, now: float, avoid: NodeId | None) -> int:
+        """Return a node's place in `order`: 0 for the leader, 1 for others, 2 for `avoid`, and 3 if it is suspected."""
         if self._suspected_until.get(node, 0.0) > now:
             return 3
         if node == avoid:

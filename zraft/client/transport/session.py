@@ -4,8 +4,9 @@ It uses no socket, thread or clock. `connection` passes in times and replies, an
 
 A client has at most one batch of commands in flight. Commands submitted in the meantime form the next batch. Reads are
 batched in the same way, next to the commands; so are reads that any node may answer, apart from the other reads.
-Keep-alives have a lane of their own too, so that no other call of a program can cost it a lease. Watched queries, which
-wait at the leader, also have a lane: a new query replaces the request in flight by one with all of them.
+Each such queue of reads, with its one request in flight, is a *lane*. Keep-alives have a lane of their own too, so that
+no other call of a program can cost it a lease. Watched queries, which wait at the leader, also have a lane: a new query
+replaces the request in flight by one with all of them.
 
 A node may defer the rest of a batch, without carrying it out. These calls go first into the next batch.
 
@@ -14,7 +15,7 @@ state never applies a batch older than the newest of its session. So the abandon
 next one, or never will be. Waiting for its outcome first would delay later calls for a result that no caller wants any
 more.
 
-A cluster that begins anew with the same id gives out the same session numbers again, so an old client may meet a new
+A cluster that is created again with the same id gives out the same session numbers, so an old client may meet a new
 one in its session. Clients begin their sequence numbers at random. So neither gets the answers of the other, and the
 one with the lower numbers notices it and opens another session.
 """
@@ -170,6 +171,7 @@ class ClientSession:
         return next((lane for lane in (*self._lanes, self._watching) if lane.request is request), None)
 
     def _is_for_any(self, request: PendingRequest) -> bool:
+        """Return whether any node may answer a request, and not only the leader."""
         is_stale = request is self._reading_stale.request or request is self._stale_before_writes.request
         return is_stale or request is self._reading_any.request
 
@@ -202,6 +204,7 @@ class ClientSession:
         return min(times, default=None)
 
     def _pending(self) -> list[PendingRequest]:
+        """Return the requests that are in flight or wait for their next attempt."""
         slots = (
             self._keep_alives.request,
             self._opening,
@@ -295,6 +298,7 @@ class ClientSession:
         self.route.note_backlog(node, now, has_backlog=any(self._queues[:-1]))  # Watched queries are no backlog.
 
     def _try_elsewhere(self, request: PendingRequest, node: NodeId, reply: requests.Reply, now: float) -> None:
+        """Handle a node that has not served a request: retry at the leader that it names, or after a backoff."""
         is_new_hint = self.route.refused(node, reply.leader, reply.message, now)
         if reply.outcome == Outcome.REFUSED:
             request.unresolved -= 1
@@ -306,6 +310,7 @@ class ClientSession:
             request.back_off(now)
 
     def _received_any(self, request: PendingRequest, node: NodeId, reply: requests.Reply, now: float) -> None:
+        """Process the reply to a read that any node may answer."""
         request.unresolved -= 1
         if reply.outcome == Outcome.DENIED:
             self._denied(request, reply)
@@ -342,6 +347,7 @@ class ClientSession:
             request.back_off(now)
 
     def _settle_batch(self, request: PendingRequest, node: NodeId, reply: requests.Reply) -> None:
+        """Set the results of the commands in `request`; put those that were not carried out back into the queue."""
         waiting = request.waiting()
         if reply.outcome == Outcome.SESSION_EXPIRED:
             lost = "the outcome of its last commands is unknown" if request.unresolved else "opening another one"

@@ -10,10 +10,11 @@ from zraft.wire.names import present
 
 NO_MAJORITY_ADVICE = "is a majority of the nodes up? zraft status"
 _OR_TRANSFERS = ", or is transferring leadership"
+"""The end of a node's refusal. It is left out of messages unless the node names itself as the leader."""
 
 
 class Setback(Enum):
-    """What has become of the last attempt with a node."""
+    """How the last attempt to send a request to a node has failed."""
 
     NOT_CONNECTED = auto()
     NAME_UNRESOLVED = auto()
@@ -39,7 +40,7 @@ _WORDS = {
 
 
 class Reason(NamedTuple):
-    """A setback, and what the node or the socket has said about it. That text is only shown."""
+    """Why a node has not served a request. `detail` comes from the node or the socket, and is only displayed."""
 
     setback: Setback
     detail: str = ""
@@ -65,7 +66,7 @@ def grouped_reasons(named: Mapping[NodeId, NodeId | None], reasons: Mapping[Node
 def about_unreached_leader(
     named: Mapping[NodeId, NodeId | None], reasons: Mapping[NodeId, Reason], endpoints: Mapping[NodeId, str]
 ) -> str:
-    """Return the advice for a client that only followers answer; empty for any other."""
+    """Return advice if the client reaches only followers, and not the leader that they name; otherwise ""."""
     unreached = {node for node, reason in reasons.items() if reason.setback in _UNREACHED}
     leaders = {named.get(node) for node in reasons.keys() - unreached} - {None}
     leader = leaders.pop() if len(leaders) == 1 else None

@@ -111,8 +111,9 @@ def _exchanged(config: Config, moved: Mapping[NodeId, NodeId]) -> Config:
 
     The displaced nodes get the addresses that become free.
     """
-    left = iter([node for node in moved if node not in moved.values()])
-    places = {**{node: next(left) for node in moved.values() if node not in moved}, **moved}
+    vacated = iter([node for node in moved if node not in moved.values()])
+    # For each node, the node whose configured addresses it gets.
+    places = {**{node: next(vacated) for node in moved.values() if node not in moved}, **moved}
     nodes = [
         msgspec.structs.replace(node, client=there.client, events=there.events)
         for node in config.nodes
@@ -198,6 +199,7 @@ def newest(statuses: Iterable[Status | None]) -> list[Mapping[NodeId, Endpoints]
 
 
 def _most_advanced(statuses: Iterable[Status | None]) -> Status | None:
+    """Return the status with the highest term and applied index, among those that report members."""
     reporting = [status for status in main_side(statuses) if status.members]
     return max(reporting, key=lambda status: (status.term, status.last_applied), default=None)
 

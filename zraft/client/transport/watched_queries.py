@@ -1,4 +1,7 @@
-"""Collects all watched queries of a client into one request, within the limits."""
+"""Collects all watched queries of a client into one request, within the limits.
+
+A watched query waits at the leader until its answer changes; see `zraft.client.querywatch`.
+"""
 
 from collections import deque
 from typing import Any
