@@ -1,5 +1,7 @@
 """The threads and connections behind `zraft.client.watches`.
 
-`watcher` drives all watches of a client, with a `watch_link` for each of the `watch_lanes`. `watch_check` detects that
-the cluster was replaced.
+* `watcher` drives all watches of a client.
+* `watch_lanes` divides them between two queries: one for those that are current, and one for those that catch up.
+* `watch_link` is the connection of one such query.
+* `watch_check` detects that the cluster was replaced.
 """

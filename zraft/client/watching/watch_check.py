@@ -1,9 +1,9 @@
 """Finds out whether the watches of a client still follow the cluster on which they began.
 
-A watch asks any node, which may be behind or belong to another cluster. So no answer to a watch decides that. A
-linearizable read of the client does: it fails if another cluster has taken the place, and has a lower revision or term
-than an earlier answer if the cluster has begun anew with the same id. The read also teaches the client the nodes that
-have joined, and whether its key is still let in.
+A watch asks any node, which may be behind or belong to another cluster. So the answers to a watch cannot decide that,
+but a linearizable read can. The read fails if another cluster has replaced this one. If the cluster was created again
+with the same id, the read has a lower revision or term than an earlier answer. It also tells the client which nodes
+have joined, and whether its key is still accepted.
 """
 
 from collections.abc import Callable
@@ -73,6 +73,7 @@ class ClusterCheck:
             self._seen = Header(max(self._seen.revision, header.revision), max(self._seen.term, header.term))
 
     def _judge(self, call: Call[int], seen: Header, _: Future[int]) -> None:
+        """Evaluate a finished read. `seen` has the highest revision and term that were known when it was sent."""
         error = call.exception()
         now = call.header
         if isinstance(error, ClusterReplaced | AccessDenied):

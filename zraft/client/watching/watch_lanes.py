@@ -1,11 +1,14 @@
 """Keeps the watches that are behind from holding up those that are current. No thread, socket or clock.
 
-A query begins at the lowest revision of its watches. So there are two, the *lanes*, and each watch is in one of them:
+A query begins at the lowest revision of its watches, so one lagging watch would delay all others. Therefore a client
+has two queries, the *lanes*, and each watch is in one of them:
 
-* A new watch, or one that has paused, joins the current lane *on trial* if it is not far behind. One answer usually
-  brings it up to date. If not, it leaves, and the current lane takes no further trial until it is up to date again.
-* The other lane works in *sweeps*, from the lowest revision to the newest. A watch joins a sweep that has not passed
-  it, or waits for the next. So no newcomer sets a sweep back. At its end, all of its watches go to the current lane.
+* The *current lane* serves the watches that are up to date. A new watch, or one that has paused, joins it *on trial* if
+  it is not far behind. One answer usually brings it up to date. If not, it moves to the other lane, and the current
+  lane admits no further watch on trial until it is up to date again.
+* The *catch-up lane* works in *sweeps*, from the lowest revision to the newest. A watch joins a sweep that has not
+  passed its revision, or waits for the next. So no new watch sets a sweep back. At the end of a sweep, all of its
+  watches go to the current lane.
 
 A watch drops the changes that it has already. So it does no harm if both lanes have an answer for it.
 """
@@ -16,7 +19,7 @@ from zraft.client.watches import Watch, WatchQueries
 from zraft.wire.requests import Queries, Reply
 
 NEAR = 10_000
-"""A watch that lags by fewer revisions may try to catch up in the main query. A node scans this many per answer."""
+"""A watch that lags by fewer revisions may try to catch up in the current lane. A node scans this many per answer."""
 
 
 class Lanes:
@@ -28,6 +31,7 @@ class Lanes:
         self._on_trial: WeakKeyDictionary[Watch, int] = WeakKeyDictionary()
         """The watches that may still be moved to the catch-up lane, each with the number of its first query."""
         self._may_try = True
+        """Whether the current lane admits lagging watches on trial."""
         self._catching_up: WeakSet[Watch] = WeakSet()
         """The lagging watches that the catch-up query serves, now or in its next sweep."""
         self._returning: WeakSet[Watch] = WeakSet()
@@ -42,11 +46,11 @@ class Lanes:
 
     def regroup(self, watches: list[Watch]) -> None:
         """Assign each watch to the current or the catch-up lane, and rebuild the current lane's query."""
-        members = {each for each in (*self.current.watches(), *self._returning) if _goes_on(each)} - {
-            *self._catching_up
-        }
+        candidates = {each for each in (*self.current.watches(), *self._returning) if _goes_on(each)}
+        members = candidates - {*self._catching_up}
         self._returning.clear()
         settled = [each.next for each in members if each not in self._on_trial]
+        # The revision at which the current lane stands.
         front = min(settled) if settled else max((each.next for each in members), default=0)
         front = min(front, self._newest + 1) if self._newest else front  # A watch may begin in the future.
         for watch in watches:
@@ -86,6 +90,7 @@ class Lanes:
         return rest
 
     def _judge_trials(self, answered: int) -> None:
+        """End the trials after the answer to the query `answered`; move the watches that hold others up to catch up."""
         reached = self.current.next
         self._may_try |= reached > self._newest
         if not self._on_trial:
@@ -102,6 +107,7 @@ class Lanes:
             self.current.is_outdated = True
 
     def _end_sweep(self) -> None:
+        """Send the watches of a finished sweep back to the current lane."""
         for watch in self.behind.watches():
             if watch in self._catching_up:
                 self._catching_up.remove(watch)
@@ -111,4 +117,5 @@ class Lanes:
 
 
 def _goes_on(watch: Watch) -> bool:
+    """Return whether a watch wants more changes: it is neither closed nor paused."""
     return not (watch.is_closed or watch.is_full)

@@ -10,10 +10,14 @@ from zraft.wire.requests import Queries, Reply
 from zraft.wire.sockets import Socket
 from zraft.wire.waiting import OUT, readable, wait
 
-SETTLE_S, SETTLE_MAX_S = 0.002, 0.05
-"""The debounce time and its overall limit, so that many watches started at once need only one new query."""
-_SETTLE_WATCHES, _SETTLE_SCALE_MAX = 500, 5.0
-"""The number of watches above which the debounce times grow, as does a new query's cost, and the largest factor."""
+SETTLE_S = 0.002
+"""The debounce time, so that many watches started at once need only one new query."""
+SETTLE_MAX_S = 0.05
+"""The longest time for which debouncing may delay a new query."""
+_SETTLE_WATCHES = 500
+"""Above this number of watches, both times grow in proportion, as does the cost of a new query."""
+_SETTLE_SCALE_MAX = 5.0
+"""The largest factor by which they grow."""
 
 
 class WatchLink(Channel):
@@ -33,9 +37,10 @@ class WatchLink(Channel):
             raise Unavailable("the node is not connected")
 
     def _may_connect(self, waited_s: float) -> bool:
+        """Return whether a connection may still come about after `waited_s`, so that further waiting is worthwhile."""
         return waited_s < ROUND_TRIP_MAX_S or (waited_s < FIRST_ANSWER_MAX_S and self.until_silent_s() > 0)
 
-    def stirs(self, within_s: float) -> bool:
+    def expects_reply(self, within_s: float) -> bool:
         """Return whether a reply arrives in time, or is on its way."""
         until = monotonic() + within_s
         while ready := readable((self.socket, self.monitor), max(0.0, until - monotonic())):
@@ -46,7 +51,7 @@ class WatchLink(Channel):
         return self.is_transferring()
 
     def answer(self, silence_s: float, *, hears_bell: bool, watches: int = 0) -> Reply | None:
-        """Return the next reply, or None if the bell rings first.
+        """Return the next reply; with `hears_bell`, None if the bell rings first. `watches` scales the debounce time.
 
         Raises
         ------
@@ -62,12 +67,12 @@ class WatchLink(Channel):
             if self.monitor in ready and self.take_reports():
                 break
             if self._bell.fileno() in ready:
-                hear(self._bell, watches)
+                debounce(self._bell, watches)
                 return None
         raise Unavailable("the node does not answer")
 
 
-def hear(bell: Bell, watches: int = 0) -> None:
+def debounce(bell: Bell, watches: int = 0) -> None:
     """Debounce wakeups: drain `bell` until it stays silent for a moment, or a time limit is reached."""
     scale = min(max(1.0, watches / _SETTLE_WATCHES), _SETTLE_SCALE_MAX)
     until = monotonic() + scale * SETTLE_MAX_S

@@ -1,4 +1,8 @@
-"""Drives the watches of a client: a thread and a `watch_link` for each of the two `watch_lanes`."""
+"""Drives the watches of a client, by long-polling a node for their changes.
+
+The watches are divided into two *lanes*: those that are current, and those that catch up; see `watch_lanes`. Each lane
+has a thread, and a connection to one node (`watch_link`). If that node fails, the thread moves on to the next.
+"""
 
 import logging
 import threading
@@ -15,7 +19,7 @@ from zraft.client.transport.connection import Connection, closed_error
 from zraft.client.watches import SILENCE_S, Watch, WatchQueries, revision_call
 from zraft.client.watching.watch_check import ClusterCheck
 from zraft.client.watching.watch_lanes import Lanes
-from zraft.client.watching.watch_link import WatchLink, hear
+from zraft.client.watching.watch_link import WatchLink, debounce
 from zraft.errors import AccessDenied, ClusterReplaced, ProtocolError, Unavailable
 from zraft.system.clock import monotonic
 from zraft.system.descriptors import Bell
@@ -30,15 +34,17 @@ ANSWER_S = 1.0
 """The timeout for the answer to a replaced watch query, which a node sends at once. Then the watches fail over."""
 AGAIN_S = 0.1
 """How long to wait before the next node is asked, after all have failed."""
-PROGRESS_S, PROGRESS_MAX_S = 0.05, 0.8
-"""The bounds of the doubling interval at which the catch-up query is resent, to learn its progress.
+PROGRESS_S = 0.05
+"""The first interval at which the catch-up query is resent, to learn its progress. The interval then doubles.
 
 A node holds back the answer to a query that has found no changes.
 """
+PROGRESS_MAX_S = 0.8
+"""The longest such interval."""
 _log = logging.getLogger("zraft.client")
 
 
-class _Asker:
+class _LaneThread:
     """The state of one thread that long-polls for changes: for the current watches, or for those that catch up."""
 
     def __init__(self, queries: WatchQueries) -> None:
@@ -51,7 +57,7 @@ class _Asker:
         self.answer_by = inf
         """The deadline for the node's answer to replaced queries, after which the watches fail over."""
 
-    def start(self, run: Callable[["_Asker", Bell], None]) -> None:
+    def start(self, run: Callable[["_LaneThread", Bell], None]) -> None:
         """Start the thread, unless that was done."""
         if self.thread is None:
             self.bell = Bell()
@@ -67,13 +73,14 @@ class _Asker:
 class Watcher:
     """All watches of one client, and the threads that ask for their changes: one for each lane.
 
-    They share no lock with those who begin and end watches, since a signal handler may interrupt them and wait for it.
+    They share no lock with the threads that begin and end watches, where a signal handler may interrupt and then wait.
     """
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._lanes = Lanes(WatchQueries(self), WatchQueries(self))
-        self._current, self._behind = _Asker(self._lanes.current), _Asker(self._lanes.behind)
+        self._current = _LaneThread(self._lanes.current)
+        self._behind = _LaneThread(self._lanes.behind)
         self._deciding = threading.Lock()
         """Held by the thread that uses the lanes or `_check`."""
         self._progress_s = PROGRESS_S
@@ -161,7 +168,8 @@ class Watcher:
 
     # -- the threads ---------------------------------------------------------------------------------------------------
 
-    def _run(self, own: _Asker, bell: Bell) -> None:
+    def _run(self, own: _LaneThread, bell: Bell) -> None:
+        """Serve one lane until the watcher is closed. After each failure, move on to the next node."""
         halt_unless(self._connection.process)
         connector = Connector("watch", 0)
         link: WatchLink | None = None
@@ -189,7 +197,8 @@ class Watcher:
         connector.close()
         own.bell = None  # It is closed with its last reference.
 
-    def _next_request(self, own: _Asker) -> Queries | None:
+    def _next_request(self, own: _LaneThread) -> Queries | None:
+        """Return the next query of a lane, after regrouping the watches if necessary; None if it has no watches."""
         lanes = self._lanes
         with self._deciding:
             if own is self._behind:
@@ -207,7 +216,7 @@ class Watcher:
                 self._check.advance()
         return request
 
-    def _ask(self, own: _Asker, link: WatchLink, request: Queries) -> bool:
+    def _ask(self, own: _LaneThread, link: WatchLink, request: Queries) -> bool:
         """Long-poll for changes until they arrive or the thread is woken; return False to try another node."""
         try:
             link.ask(request)
@@ -224,7 +233,8 @@ class Watcher:
             return False
         return True
 
-    def _pass_on(self, own: _Asker, reply: Reply) -> Queries | None:
+    def _pass_on(self, own: _LaneThread, reply: Reply) -> Queries | None:
+        """Deliver a reply to the watches; if it has only a part of a revision, return the request for the rest."""
         with self._deciding:
             self._check.answered(reply)
             rest = self._lanes.received(own.queries, reply)
@@ -234,12 +244,13 @@ class Watcher:
             self._current.ring()
         return rest
 
-    def _receive(self, own: _Asker, link: WatchLink) -> Reply | None:
+    def _receive(self, own: _LaneThread, link: WatchLink) -> Reply | None:
+        """Wait for the next reply; return None if the query is to be sent again instead."""
         now = monotonic()
         queries = own.queries
         own.answer_by = min(own.answer_by, now + ANSWER_S) if queries.awaits_replaced else inf
         may_ask_again = own is self._behind and queries.may_be_replaced and not queries.awaits_replaced
-        if may_ask_again and not (len(queries) and link.stirs(self._progress_s)):
+        if may_ask_again and not (len(queries) and link.expects_reply(self._progress_s)):
             return None
         silence_s = max(0.0, min(SILENCE_S, own.answer_by - now))
         hears_bell = own is self._current and queries.may_be_replaced and silence_s > 0
@@ -251,7 +262,7 @@ class Watcher:
 
 def _sleep(bell: Bell, timeout_s: float | None) -> None:
     if readable([bell.fileno()], timeout_s):
-        hear(bell)
+        debounce(bell)
 
 
 def first_node() -> int:
