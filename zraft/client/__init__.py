@@ -1,14 +1,29 @@
 """The client library: everything that sends requests to nodes or subscribes to their events.
 
-The modules at this level hold the classes that programs use. Begin with `client`, `asynchronous` and `distdict`.
+The modules at this level hold the classes that programs use. Begin with the first three.
+
+* `client` has `Client`, and `addresses` checks the addresses that it is given.
+* `asynchronous` has `AsyncClient`, and `asyncparts` its less common parts.
+* `distdict` has `DistDict`. `encodings` serializes its values, and `bulk_writes` writes many of its keys at once.
+* `kv` is the key-value store, with `transactions` and `watches`.
+* `leases` keeps leases alive, and `leaseclient` creates, lists and ends them.
+* `locks` has locks and elections, and `lockholders` lists their holders and waiters.
+* `proxy` calls a user's state machine, and `querywatch` follows the answer to one of its queries.
+* `members`, `keys` and `history` are the cluster's membership, its client keys, and its past elections and events.
+* `catalog` and `escort` are the clients of two bundled state machines.
+
+The subpackages are:
 
 * `patterns`: singleton, once and semaphore, built on `locks`.
 * `calls`: turns a method into calls, and waits for their results in a thread or a task.
 * `transport`: batches the calls, sends them to the right node, and retries them.
 * `watching`: the threads and connections of `watches`.
 * `observe` and `admin`: for the commands of operators, the monitor and the gateway.
+* `job`: stops, starts and restarts the job, and reads its history and output.
 
-A module whose docstring begins with "Alias" keeps a released import path, also for pickles.
+A module whose docstring begins with "Alias" keeps a released import path, also for pickles. These are `caller`,
+`connection`, `elections`, `eventlog`, `future`, `keepalive`, `leaderperiods`, `load`, `session`, `topology` and
+`watcher`.
 """
 
 import importlib

@@ -52,6 +52,7 @@ def _shown(value: object) -> str:
 
 
 def _listed(addresses: object) -> list[object]:
+    """Return one address or several as a list. A pair of host and port is one address."""
     match addresses:
         case str() | bytes() | (str(), int()):
             return [addresses]
@@ -61,11 +62,13 @@ def _listed(addresses: object) -> list[object]:
 
 
 def _advice(addresses: list[object]) -> str:
+    """Return the `endpoints` argument that the user probably meant, as the end of an error message."""
     endpoints = [endpoint for each in addresses for endpoint in _as_endpoints(each)]
     return f"to reach the nodes' client ports, write endpoints={endpoints or ['tcp://HOST:PORT']!r}"
 
 
 def _as_endpoints(address: object) -> list[str]:
+    """Return an address in any common notation as endpoints; an empty list if it is none, or may contain a key."""
     match address:
         case (str(host), int(port) | str(port)) if str(port).isdecimal() and not has_key(f"{host} {port}"):
             return [f"tcp://[{host.strip('[]')}]:{port}" if ":" in host else f"tcp://{host}:{port}"]

@@ -305,6 +305,7 @@ class AsyncWatch:
         self._is_closed = False
 
     async def _begun(self) -> Watch:
+        """Return the underlying watch; open it at the first call. Bind the wakeups to the running event loop."""
         if self._mailbox is not (mailbox := Mailbox.here()):
             self._mailbox, self._news = mailbox, asyncio.Event()
         if self._watch is not None:
@@ -317,6 +318,7 @@ class AsyncWatch:
         return watch
 
     async def _open(self) -> Watch:
+        """Return the watch of the first attempt to open it; make a new attempt if that one is missing or of no use."""
         opening = self._opening.get(this_process())
         if opening is None or (self._can_start_late and _has_found_no_node(opening)):
             return await self._start()
@@ -332,6 +334,7 @@ class AsyncWatch:
             self._mailbox.post(self._told)
 
     def _told(self) -> None:
+        """Do the work of `tell` in the event loop."""
         self._news.set()
         if self.on_news is not None:
             self.on_news()
@@ -414,6 +417,7 @@ def _has_found_no_node(opening: Future[Watch]) -> bool:
 
 
 def _close_started(starting: asyncio.Task[Watch] | Future[Watch]) -> None:
+    """Close the watch that a finished task or future has opened, unless it has failed."""
     if not _has_failed(starting):
         starting.result().close()
 

@@ -1,7 +1,7 @@
 """Writes of many keys, for `DistDict.update` and `DistDict.clear`.
 
-The timeout of a call starts when it is submitted. So the calls are submitted one window at a time, and the timeout
-limits each window instead of the whole operation.
+The timeout of a call starts when it is submitted. So the calls are submitted in groups, the *windows*, each after the
+one before is answered. The timeout then limits each window instead of the whole operation.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -126,6 +126,7 @@ class BulkWrite:
                 self._on_written(key, value, revision)
 
     def _record(self, error: ZraftError) -> None:
+        """Remember an error, as the refusal of one key or as the failure of the whole operation."""
         is_refusal = isinstance(error, InvalidRequest | StoreFull | AccessDenied) and not isinstance(error, KeyRefused)
         # `Unavailable` promises that nothing changed, so it must not hide a write with an unknown outcome.
         takes_precedence = isinstance(self._failure, Unavailable) and not isinstance(error, Unavailable)

@@ -463,6 +463,7 @@ def _with_field_names(request: Any, message: str) -> str:
 
 
 def _field_path(value: Any, steps: list[int]) -> str:
+    """Return the dotted field names for a path of positions in the encoded `value`."""
     names = []
     for step in steps:
         if isinstance(value, msgspec.Struct):

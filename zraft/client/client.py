@@ -254,6 +254,7 @@ class Client:
         grace_s: float = 3.0,
         fast_handover: bool = False,
     ) -> "Singleton":
+        """Return a singleton that is not started yet. `work` is `on_start`, `on_stop` and `run`."""
         from zraft.client.patterns import runs, singleton  # noqa: PLC0415
 
         callbacks = runs.Callbacks(*work, takes_coroutines=False)
@@ -417,7 +418,7 @@ class Client:
         return {node: None if reply is None else read_status(reply.result) for node, reply in replies.items()}
 
     def pause_hooks(self) -> None:
-        """Pause the failover: until `resume_hooks`, a change of leader neither starts nor stops a script.
+        """Pause the failover: until `resume_hooks`, a change of leader neither starts nor stops the job.
 
         It is safe to call this while the failover is paused already. If no leader accepts the request, the call
         fails up to 1 s later than `timeout_s`.
@@ -425,7 +426,7 @@ class Client:
         self._set_paused(True)
 
     def resume_hooks(self) -> None:
-        """Resume the failover of scripts. Like `pause_hooks`, it is safe to repeat, and has the same time limit."""
+        """Resume the failover of the job. Like `pause_hooks`, it is safe to repeat, and has the same time limit."""
         self._set_paused(False)
 
     def _set_paused(self, paused: bool) -> None:

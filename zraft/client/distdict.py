@@ -109,6 +109,7 @@ class DistDict(MutableMapping[str, Any]):
             raise
 
     def _keep(self, mirror: Mirror | None) -> None:
+        """Use `mirror` as the cache, if there is one, and have it closed when this dict is garbage-collected."""
         self._mirror = mirror
         if mirror is not None:
             weakref.finalize(self, mirror.close).atexit = False
@@ -257,6 +258,7 @@ class DistDict(MutableMapping[str, Any]):
         return total
 
     def _increment_msgpack(self, name: str, by: int) -> int:
+        """Increment by compare-and-set, with a random backoff, since the store can only add to decimal text."""
         for conflicts, _ in enumerate(self._attempts()):
             entry = self._kv.entry(name)
             value = 0 if entry is None else self._encoding.value_of(entry)
@@ -317,7 +319,7 @@ class DistDict(MutableMapping[str, Any]):
         The value is `MISSING` if the key was removed. With `initial`, the existing items come first. Close the iterator
         when done, or use it in a ``with`` statement.
         """
-        previous = not self._prefix  # A removal does not have the lease, by which the key of a lock is known.
+        previous = not self._prefix  # Only the previous entry has the lease, which shows that a lock's key was removed.
         if key is None:
             changes = self._kv.watch(prefix=self._prefix, initial=initial, previous=previous)
         else:
@@ -376,11 +378,13 @@ class DistDict(MutableMapping[str, Any]):
         return any(isinstance(each, Removed) and each.count for each in done.results)
 
     def _swap(self, name: str | bytes, expected: int | None, value: bytes | None) -> int | None:
+        """Write or delete a key if its `mod_revision` is `expected`; return the new revision, or None if it is not."""
         if (revision := self._kv.compare_and_set(name, expected, value)) is not None:
             self._note(name, value, revision)
         return revision
 
     def _note(self, name: str | bytes, value: bytes | None, revision: int, lease: int = 0) -> None:
+        """Tell the cache, if there is one, the value that a key has at `revision`; None for a missing key."""
         if self._mirror is not None:
             self._mirror.note(raw(name), value, revision, lease)
 
@@ -393,6 +397,7 @@ class DistDict(MutableMapping[str, Any]):
         return 0 < len(name) <= KEY_BYTES_HIGHEST
 
     def _key(self, entry: KeyValue) -> str:
+        """Return the key of an entry as the dict shows it: as text, and without the prefix."""
         start = len(self._prefix.encode("utf-8", "surrogateescape"))
         return entry.key[start:].decode("utf-8", "surrogateescape")
 

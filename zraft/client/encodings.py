@@ -72,6 +72,7 @@ def _dump_msgpack(value: Any) -> bytes:
 
 
 def _warn_of_digit(entry: KeyValue) -> None:
+    """Warn once for each key whose value is one byte that may be a msgpack number or a digit as text."""
     if entry.key not in _warned_keys and len(_warned_keys) < _WARNINGS_MAX:
         _warned_keys.add(entry.key)
         _log.warning(

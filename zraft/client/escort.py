@@ -1,4 +1,7 @@
-"""The escort: moves the formation of the nodes, and returns their positions, in units; whole numbers are int."""
+"""The client of the escort, a demo state machine that moves the nodes as a formation on a plane.
+
+Positions are returned in the units in which moves are given. A coordinate that is a whole number is an int.
+"""
 
 from collections.abc import Callable
 

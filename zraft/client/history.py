@@ -263,7 +263,7 @@ def hook_runs(events: Iterable[Event]) -> list[HookRun]:
 
     Events with the output of a run are ignored. If the event file of a node begins during a run, its start is computed
     from its duration. If the guard ended a run while the node was down, a later process of the node reports it. Such an
-    event names the process that started the run. A run whose end nobody has reported, as after a power cut, gets the
+    event names the process that started the run. A run whose end no event reports, as after a power cut, gets the
     reason ``end_unknown`` once a later process of its node has started a run.
     """
     runs: dict[tuple[NodeId, str, int], HookRun] = {}
@@ -284,6 +284,7 @@ def hook_runs(events: Iterable[Event]) -> list[HookRun]:
 
 
 def _update(run: HookRun, report: HookEvent, at_ms: int) -> None:
+    """Add what one `hook` event reports to its run."""
     if report.state == HookState.STARTED:
         run.started = at_ms
         return

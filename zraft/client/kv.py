@@ -407,10 +407,12 @@ class _Listing:
         self._entries: Entries = []
         self._read_rest: Callable[[bytes], Found | NextQuery] | None = None
         self._has_history = True
+        """Whether the cluster can read at a past revision. Version 0.1.0 cannot."""
         self._attempts = 1
 
     @property
     def _missing(self) -> int:
+        """How many more entries the limit allows; 0 if there is no limit."""
         return self._limit - len(self._entries) if self._limit else 0
 
     def next_page(self) -> NextQuery:
@@ -457,6 +459,9 @@ def _all_pages(query: Range, expired_ms: int = 0) -> Callable[[bytes], Found | N
 
 
 def _source(from_follower: bool, stale: bool) -> From:
+    """Return which nodes may answer a read with these options."""
     if from_follower and stale:
         raise InvalidRequest("from_follower and stale exclude each other: a read from a follower is linearizable")
-    return From.ANY if from_follower else From.STALE if stale else From.LEADER
+    if from_follower:
+        return From.ANY
+    return From.STALE if stale else From.LEADER

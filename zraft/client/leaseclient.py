@@ -27,6 +27,7 @@ class LeaseClient:
         """Create a lease that is not kept alive; return its number, which can be chosen, and its time to live."""
         if isinstance(ttl_s, bool) or not isinstance(ttl_s, int | float) or not 0 <= ttl_s <= commands.LEASE_S_MAX:
             raise InvalidRequest(f"{ttl_s!r} s: a lease lasts from 2 s to {commands.LEASE_S_MAX:,} s")
+        # The TTL is rounded up to whole seconds.
         grant = Grant(number := number_of(number) or new_lease_number(), int(-(-ttl_s // 1)))
         return Call(MACHINE, encode(grant), lambda result: (number, commands.decode_done(result).seconds))
 
@@ -66,6 +67,7 @@ class LeaseClient:
         return self._grant(ttl_s, new_lease_number())
 
     def _grant(self, ttl_s: float, number: int) -> Program[Lease]:
+        """Create the lease `number`, and start keeping it alive."""
         keeper = self._caller.keeper
         sent_ms = boot_ms()
         try:

@@ -28,8 +28,10 @@ from zraft.system.host import this_process, wait_hearing_signals
 
 RENEWALS = 5
 """How many keep-alives a lease gets within one TTL, at least."""
-SHORT_TTL_S, SHORT_INTERVAL_MS = 12, 1_000.0
-"""A lease with a TTL below the first is renewed at least at this interval.
+SHORT_TTL_S = 12
+"""A TTL below this is short."""
+SHORT_INTERVAL_MS = 1_000.0
+"""A lease with a short TTL is renewed at least at this interval.
 
 Work under a default lock is stopped 4.7 s after the last keep-alive. This leaves 3.7 s to replace a connection, as
 `RENEWALS` does for longer TTLs.

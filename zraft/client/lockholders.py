@@ -173,7 +173,7 @@ def is_coordination_entry(entry: KeyValue) -> bool:
 
 
 def _is_closed_singleton(entry: KeyValue) -> bool:
-    """Return whether an entry is that of a holder which has left its lease; see `patterns.handover`."""
+    """Return whether an entry is a closed singleton's key, which has no lease; see `patterns.handover`."""
     if not entry.value.startswith(_NOTE_START) or not _QUEUE_KEY.fullmatch(entry.key):
         return False
     note = read_note(entry.value)
@@ -181,6 +181,8 @@ def _is_closed_singleton(entry: KeyValue) -> bool:
 
 
 def _names(caller: Caller) -> Program[list[bytes]]:
+    """Return the names of all locks and elections that have a holder or a waiter, found through the leases' keys."""
+
     def read(result: bytes) -> set[bytes]:
         found = commands.decode_leases(result)
         return {_name_of(key, number) for number in found.leases for key in found.keys}
@@ -210,13 +212,15 @@ def _value(key: bytes) -> Call[bytes]:
 
 
 def _times_left(caller: Caller, leases: list[int]) -> Program[list[int]]:
+    """Return the milliseconds until each lease expires, without renewing it; negative for a lease that is gone."""
     parts = (leases[start : start + commands.CHANGES_MAX] for start in range(0, len(leases), commands.CHANGES_MAX))
     asked = (_query(LEASE_TIMES, KeepAlive(part, renews=False), commands.decode_times) for part in parts)
     return [left_ms for part in (yield from _all(caller, asked)) for left_ms in part]
 
 
 def _contender(entry: KeyValue, behind: bytes | None, value: bytes, second: bytes, left_ms: int) -> Contender:
-    note = read_note(second or value)
+    """Build a `Contender`. `value` is that of its key in the queue, and `second` that of its `_NOTE_KEY`, if any."""
+    note = read_note(second or value)  # A lock has its note in the value, and an election in the second key.
     host, pid = (None, None) if note is None else (note.host, note.pid)
     if note is not None and not second:
         value = b""

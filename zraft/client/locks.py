@@ -1,7 +1,7 @@
 """Locks and elections, as a queue of leased keys.
 
 The queue has one key for each holder or waiter, attached to that program's lease. The oldest key holds the lock. Each
-waiter watches the key before its own, so a release wakes only one program, and nobody polls. The keys are laid out as
+waiter watches the key before its own, so a release wakes only one program, and none polls. The keys are laid out as
 by etcd's clients: the name, a slash, and the lease in hexadecimal.
 
 The revision in which a program's key was created is its fencing token, which rises with each holder. Send it along with
@@ -118,7 +118,8 @@ class QueueEntry(ABC):
             self._watch_own_key(found.revision + 1)
         if not before:
             return True
-        (self.behind,), self._looked_at = before, found.revision
+        (self.behind,) = before
+        self._looked_at = found.revision
         return False
 
     def check_lease(self, now_ms: float, *, has_key: bool = True) -> None:
@@ -161,9 +162,11 @@ class QueueEntry(ABC):
             changes.close()
 
     def _watch_ahead(self, revision: int) -> Watch:
+        """Return the watch on whatever this entry waits for. A semaphore overrides this and `_may_acquire`."""
         return self._watch(self.behind, revision)
 
     def _may_acquire(self, changes: Watch) -> bool:
+        """Return whether the changes of that watch are a reason to query the position again."""
         return _shows_removal(changes)
 
     def leave(self) -> Future[None] | None:
@@ -255,8 +258,9 @@ def _shows_removal(changes: Watch) -> bool:
 
 def waiting_time(timeout_s: float | None, timeout: float | None, blocking: bool) -> float | None:
     """Return how long the arguments of `Lock.acquire` say to wait; None for no limit."""
-    if isinstance(timeout_s, bool):
-        timeout_s, blocking = None, blocking and timeout_s
+    if isinstance(timeout_s, bool):  # The first argument of `threading.Lock.acquire` is `blocking`.
+        blocking = blocking and timeout_s
+        timeout_s = None
     given = [each for each in (timeout_s, None if timeout == -1 else timeout) if each is not None]
     if len(given) + (not blocking) > 1:
         raise InvalidRequest("acquire takes one of timeout_s, timeout and blocking=False")
@@ -282,7 +286,7 @@ class Attempt:
         self.woken = Wakeup()
         self.waiter: Waiter | None = None
         self.abandon_lease: Callable[[Callable[[], object] | None], None] | None = None
-        """`LeaseKeeper.abandon` for the attempt's lease, from before that is requested."""
+        """`LeaseKeeper.abandon` for the attempt's lease. It is set before the lease is requested."""
 
     def prepare_sleep(self) -> bool:
         """Arm a new wakeup for the next sleep; return False if the attempt has timed out or was given up."""
@@ -342,6 +346,7 @@ class Waiter(QueueEntry):
         return b"/" in entry.key.removeprefix(self.prefix) or not is_lock_key(entry.key, entry.lease)
 
     def _before_waiting(self, attempt: Attempt) -> Program[None]:
+        """Run before each wait for the preceding key. It is a `Program`, so that a subclass can make calls."""
         if attempt.until == inf:
             check_endless_wait(self._caller, self.prefix[:-1])
         yield from ()
@@ -378,8 +383,10 @@ class Waiter(QueueEntry):
             self._kv.submit_delete(key)
 
 
-Place, Turn = QueueEntry, Waiter
-"""The released names of `QueueEntry` and `Waiter`."""
+Place = QueueEntry
+"""The released name of `QueueEntry`."""
+Turn = Waiter
+"""The released name of `Waiter`."""
 
 
 class _Candidate:
@@ -531,6 +538,7 @@ class _Candidate:
             yield attempt.sleep(LOOK_S)
 
     def _end_attempt(self, attempt: Attempt) -> None:
+        """Remove an attempt from this object's attempts, and wake the one that is first now."""
         attempts = self._attempts
         with suppress(ValueError):  # `_abandon` may have removed it.
             attempts.remove(attempt)
@@ -538,6 +546,7 @@ class _Candidate:
             attempts[0].woken.ring()
 
     def _wait_in_queue(self, value: bytes, attempt: Attempt) -> Program[Waiter | None]:
+        """Get a lease, join the cluster's queue, and wait; return the holding `Waiter`, or None after leaving again."""
         if self.lost.is_set() or (isinstance(self.lost, Loss) and self.lost.has_lease):
             self.lost = Loss()
         waiter = self._new_waiter((yield from self._new_lease(attempt)))
@@ -574,6 +583,7 @@ class _Candidate:
         return Waiter(self._caller, self._name, lease)
 
     def _enqueue(self, waiter: Waiter, value: bytes) -> Program[TransactionResult]:
+        """Write the waiter's key into the queue, with the `Note` that identifies this process where possible."""
         if self._kind:
             return (yield from self._transact(waiter.enqueue_transaction(waiter.note(self._kind, holds=False))))
         enqueue_transaction = waiter.enqueue_transaction(value)

@@ -89,10 +89,10 @@ class MembersClient:
     def remove(self, *nodes: NodeId) -> Members:
         """Remove members, all in one change. If the leader is among them, it transfers leadership.
 
-        If a member ran the leader script during `pause_hooks` and no longer answers, its script may still be running.
+        If a member ran the job during `pause_hooks` and no longer answers, the job may still be running.
         If you name that member in `remove`, in `renew`, or as `replaces`, zraft assumes that its host is off. Unlike
         the commands, these calls do not ask you to confirm that. So power the host off first, or two copies of the
-        script can run.
+        job can run.
         """
         return self._ask(MembershipChange(0, remove=nodes))
 
@@ -108,10 +108,10 @@ class MembersClient:
         timeout_s: float | None = None,
         on_note: Callable[[str], object] | None = None,
     ) -> Members:
-        """Keep the leader script off a member until `undrain`.
+        """Keep the job off a member until `undrain`.
 
-        With `wait`, return when the script is ready on another node. Raise `ZraftError` if that run fails, or if the
-        script has not moved within `timeout_s`; the member stays drained. A run that is still starting then is no
+        With `wait`, return when the job is ready on another node. Raise `ZraftError` if that run fails, or if the
+        job has not moved within `timeout_s`; the member stays drained. A run that is still starting then is no
         error. That and other notes are strings, which go to your function `on_note`, or else to the log as warnings.
 
         The default of `timeout_s` is 60 s plus the job's stop grace. While the job finishes, notes report its progress.
@@ -142,7 +142,7 @@ class MembersClient:
         return {name: None if reply is None else read_status(reply.result) for name, reply in replies.items()}
 
     def undrain(self, node: NodeId) -> Members:
-        """Let a drained member run the leader script again."""
+        """Let a drained member run the job again."""
         self._send(DrainRequest(0, node, False))
         return self.list()
 

@@ -83,6 +83,7 @@ class Following(Generic[Result]):
         return None
 
     def _await_change(self, watched: bytes, until: float) -> Program[None]:
+        """Wait at the leader until the answer may have changed, at most for `ASK_AGAIN_S` or until the deadline."""
         call: Call[bytes] = Call(QUERY_WATCHES, watched, bytes, From.LEADER)
         call.extra_s = ASK_AGAIN_S
         try:

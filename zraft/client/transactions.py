@@ -1,4 +1,4 @@
-"""What a program writes for `Client.kv.transaction`: conditions and operations."""
+"""The conditions and operations that a program passes to `Client.kv.transaction`, and their validation."""
 
 from collections.abc import Iterable
 from typing import Any, NamedTuple, Protocol, cast

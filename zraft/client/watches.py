@@ -37,8 +37,10 @@ SILENCE_S = 7.0
 """The timeout after which watches fail over to another node. A node answers within 5 s even without changes."""
 QUERY_BYTES_MAX = 1 << 20
 """The maximum total size of the range keys in one watch query."""
-BEHIND_MAX, BEHIND_BYTES_MAX = 10_000, 16 << 20
-"""The count and size of unread changes above which a watch pauses, until it is down to half of both limits."""
+BEHIND_MAX = 10_000
+"""The number of unread changes above which a watch pauses, until it is down to half of this and of the next limit."""
+BEHIND_BYTES_MAX = 16 << 20
+"""The size of unread changes above which a watch pauses."""
 TAKEN_BYTES_MAX = 1 << 20
 """`Watch.take_revisions` ends with the revision that reaches this size."""
 REGROUP_SHARE = 8
@@ -323,6 +325,7 @@ class Watch:
             raise Unavailable("this watch was begun before a fork, and stays with the parent; begin another one")
 
     def _tell(self) -> None:
+        """Wake the readers that wait, and call `on_change`."""
         self._changed.notify_all()
         if self.on_change is not None:
             self.on_change()
@@ -420,7 +423,7 @@ class WatchQueries:
 
     @property
     def awaits_replaced(self) -> bool:
-        """Whether a query was replaced, and is not answered yet."""
+        """Whether an older query, which a newer one has replaced, is not answered yet."""
         return len(self._asked) > self.is_waiting
 
     def must_regroup(self, count: int) -> bool:
@@ -436,7 +439,9 @@ class WatchQueries:
         asked = [watch for watch in watches if not (watch.is_full or watch in apart)]
         for watch in self._group.watches():
             watch.leave(self._group)
-        self._group, self._count, self._passed_on = _Group(asked), len(watches), 0
+        self._group = _Group(asked)
+        self._count = len(watches)
+        self._passed_on = 0
         for watch in asked:
             watch.join(self._group)
 
@@ -544,6 +549,7 @@ def widened(ranges: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
     The result also covers the keys between them. Each watch picks out its own changes.
     """
     while len(ranges) > commands.CHANGES_MAX or sum(len(start) + len(end) for start, end in ranges) > QUERY_BYTES_MAX:
+        # Join each range at an even position with the next one, which halves their number.
         ranges = [
             (start, ranges[min(at + 1, len(ranges) - 1)][1]) for at, (start, _) in enumerate(ranges) if not at % 2
         ]
