@@ -188,6 +188,15 @@ def test_backup_is_read_from_a_file_or_a_pipe(
     assert "verified\nrestored cluster" in capsys.readouterr().out
 
 
+@pytest.mark.parametrize(("nodes", "shown"), [(1, "with 1 node from"), (2, "with 2 nodes from")])
+def test_restore_shows_number_of_nodes(
+    tmp_path: Path, save: Callable[[Path], None], capsys: pytest.CaptureFixture[str], nodes: int, shown: str
+) -> None:
+    save(tmp_path / "it")
+    snapshot.restore(tmp_path / "it", directory=tmp_path / "new", nodes=nodes)
+    assert shown in capsys.readouterr().out
+
+
 @pytest.mark.parametrize(
     ("pack", "said"),
     [

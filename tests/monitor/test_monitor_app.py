@@ -139,3 +139,13 @@ def test_long_list_says_how_much_is_hidden() -> None:
     visible = sum("BROKEN" in line for line in lines(shown))
     assert f"WHAT HAPPENED (newest last; {40 - visible} older: PgUp)" in lines(shown)
     assert f"WHAT HAPPENED (newest last; {40 - visible} newer: PgDn)" in lines(shown, *["page up"] * 9)
+
+
+def test_frame_is_drawn_once_in_each_refresh_interval(monkeypatch: pytest.MonkeyPatch) -> None:
+    frames: list[list[str]] = []
+    monkeypatch.setattr(Screen, "draw", lambda _, frame: frames.append(frame))
+    shown = app([leads(1_000, 1)])
+    for now_ms, count in ((1_000, 1), (1_249, 1), (1_250, 2)):
+        monkeypatch.setattr("zraft.cli.monitor.interactive._real_ms", lambda now_ms=now_ms: now_ms)
+        shown.draw_if_due()
+        assert len(frames) == count

@@ -212,7 +212,7 @@ def job_set(place, monkeypatch, capsys):
 
     monkeypatch.setattr(streams, "wraps_messages", False)
     monkeypatch.setattr(editor, "listens", lambda endpoint: not endpoint.endswith("client"))
-    monkeypatch.setattr(editor.Editor, "_look_first", lambda *_: dict.fromkeys(names, "running"))
+    monkeypatch.setattr(editor.Editor, "_check_before_restart", lambda *_: dict.fromkeys(names, "running"))
     monkeypatch.setattr(editor.job_change, "save_and_restart", restart)
     monkeypatch.setattr(editor.job_change, "old_services", lambda *_: [])
 

@@ -50,14 +50,14 @@ def bench(
 
 
 def table(speeds: dict[Load, Speed]) -> list[str]:
-    """Return the lines for people."""
+    """Return the measured speeds as the lines of a table."""
     rows = [("LOAD", "PER SECOND", "MEDIAN", "99 OF 100 WITHIN")]
     rows += [
         (str(each), f"{speed.per_second:,.0f}", f"{speed.median_ms:.2f} ms", f"{speed.slow_ms:.2f} ms")
         for each, speed in speeds.items()
     ]
-    first = max(len(row[0]) for row in rows)
-    return [f"{row[0]:{first}}  {row[1]:>10}  {row[2]:>10}  {row[3]:>16}" for row in rows]
+    load_width = max(len(row[0]) for row in rows)
+    return [f"{row[0]:{load_width}}  {row[1]:>10}  {row[2]:>10}  {row[3]:>16}" for row in rows]
 
 
 def _as_json(each: Load, speed: Speed) -> dict[str, str | int | float]:

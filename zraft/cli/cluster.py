@@ -1,6 +1,9 @@
 """``zraft cluster``: runs a cluster on this host, and injects faults into it.
 
 ``up`` is the supervisor of the nodes. Most other commands send it a request over its control socket.
+
+A cluster usually lives in a *run directory*, ``.zraft`` by default, with its configuration, data and logs. In a
+checkout of the repository, a command may also mean the cluster of ``config/cluster.yaml``: see `common.nearby`.
 """
 
 import json
@@ -58,9 +61,10 @@ from zraft.wire.requests import Members
 app = typer.Typer(help="Run a cluster on this host, and inject faults.", add_completion=False, no_args_is_help=True)
 
 _KEYS = ("node", "pid", "guard_pid", "state", "restarts", "role", "term", "gateway")
-"""Those of a node in ``status --json``. Only a node whose gateway the supervisor runs has the last one."""
+"""The keys of a node in ``status --json``. Only a node whose gateway the supervisor runs has ``gateway``."""
 _COLUMNS = ("node", "state", "role", "term", "pid", "guard", "restarts")
 _FOLLOW_TAIL = 20
+"""How many old lines of each node ``logs --follow`` prints by default."""
 
 Directory = Annotated[
     Path | None,
@@ -175,14 +179,16 @@ def up(
     file = _configuration(config_file, wants_directory=directory is not None or nodes is not None)
     if file is not None and directory is not None:
         raise ConfigError(TWO_CLUSTERS)
-    place = None if file else directory or run_directory()
-    edit = flags.edit(job_of(context), place)
-    is_new_here = place is not None and directory is None and not place.is_absolute() and not (place / FILE).exists()
+    run_dir = None if file else directory or run_directory()
+    edit = flags.edit(job_of(context), run_dir)
+    is_new_here = (
+        run_dir is not None and directory is None and not run_dir.is_absolute() and not (run_dir / FILE).exists()
+    )
     if is_new_here and edit.leader not in (None, NONE):
         _refuse_below_member()
     options = launch.UpOptions(
         nodes=nodes,
-        directory=place,
+        directory=run_dir,
         file=file,
         fresh=fresh,
         edit=edit,
@@ -199,35 +205,40 @@ def up(
     is_job_new = bool(edit.flags) or not launch.has_data(prepared.settings)
     notes = hook_notes.hook_notes(prepared.settings, is_job_new=is_job_new, is_supervised=True)
     with suppress(OSError):  # An output that cannot be written does not stop the cluster.
-        if place is not None and log is None:
-            note_unread_checkout(place / FILE)
+        if run_dir is not None and log is None:
+            note_unread_checkout(run_dir / FILE)
         for note in notes:
             print_note(note)
     began_ms = boot_ms() if fresh and not yes else process_start_ms()  # A question takes as long as a person takes.
-    named = ("--config", file) if file else ("--dir", directory)
-    where = f"{named[0]} {shlex.quote(str(named[1]))}" if named[1] else ""
-    steps = launch.next_steps(where, is_detached=detach) if sys.stdout.isatty() and not (logs or quiet) else ()
+    cluster_option = ("--config", file) if file else ("--dir", directory)
+    cluster_flag = f"{cluster_option[0]} {shlex.quote(str(cluster_option[1]))}" if cluster_option[1] else ""
+    next_steps = (
+        launch.next_steps(cluster_flag, is_detached=detach) if sys.stdout.isatty() and not (logs or quiet) else ()
+    )
     if not detach:
-        raise typer.Exit(launch.supervise(prepared, log=log, process_start_ms=began_ms, steps=steps, quiet=quiet))
+        raise typer.Exit(launch.supervise(prepared, log=log, process_start_ms=began_ms, steps=next_steps, quiet=quiet))
     say = partial(print, flush=True)
     for line in (
         *prepared.notes,
         *summary.start_lines(prepared.settings),
-        *([launch.starting_line(prepared.settings)] if steps else []),
+        *([launch.starting_line(prepared.settings)] if next_steps else []),
     ):
         say(line)
     began = monotonic()
-    ready = launch.detach(prepared, timeout_s=timeout, process_start_ms=began_ms, progress=say if steps else None)
-    print(ready, *hook_notes.output_lines(prepared.settings, where), *steps, sep="\n", flush=True)
+    ready = launch.detach(prepared, timeout_s=timeout, process_start_ms=began_ms, progress=say if next_steps else None)
+    print(ready, *hook_notes.output_lines(prepared.settings, cluster_flag), *next_steps, sep="\n", flush=True)
     if not wait:
-        for note in launch.stop_notes(prepared.settings, where):
+        for note in launch.stop_notes(prepared.settings, cluster_flag):
             print_note(note)
-    elif line := launch.await_script(prepared.settings, began, timeout, where):
+    elif line := launch.await_script(prepared.settings, began, timeout, cluster_flag):
         print(line)
 
 
 def _refuse_below_member() -> None:
-    """Raise `ConfigError` below the directory of a member of several hosts, also if a link has led elsewhere."""
+    """Raise `ConfigError` if a parent directory holds a member of a cluster on several hosts.
+
+    The parents of the path as typed count as well as the real ones, because a symbolic link may lead elsewhere.
+    """
     for parent in (*Path(typed_directory(None)).parents, *Path.cwd().parents):
         member = parent / run_directory()
         if os.path.exists(member / FILE) and RunDirectory(member).is_one_of_several():
@@ -239,7 +250,7 @@ def _refuse_below_member() -> None:
 
 
 def _note_env_file(env_file: Path, settings: Config) -> None:
-    """Say that later starts lack the settings of ``--env-file``, and that scripts lack its other variables."""
+    """Note that later starts lack the settings of ``--env-file``, and that job and hooks lack its other variables."""
     variables = config.read_env_file(env_file)
     if given := variables.keys() & settings.origins.values():
         print_note(f"{', '.join(sorted(given))} of {env_file}: for this start only, and not for zraft service unit")
@@ -254,6 +265,7 @@ def _configuration(option: Path | None, *, wants_directory: bool) -> Path | None
 
 
 def _confirm(question: str) -> bool:
+    """Ask whether ``--fresh`` may delete the cluster; raise `ConfigError` without a terminal."""
     if not standard_input().isatty():
         raise ConfigError(
             "--fresh deletes data, the job and settings, and there is no terminal on which to confirm that; add --yes"
@@ -279,7 +291,10 @@ def down(directory: Directory = None, config_file: ConfigFile = None) -> None:
 
 @contextmanager
 def _reporting_services(left_up: Callable[[], list[str]]) -> Iterator[None]:
-    """Raise `ZraftError` after the block if a service may still be up. If the block fails, print notes instead."""
+    """Raise `ZraftError` after the block if a service may still be up. If the block fails, print notes instead.
+
+    `left_up` returns a message for each service that a follower hook may have left running.
+    """
     try:
         yield
     except ZraftError:
@@ -371,8 +386,8 @@ def logs(
             raise InvalidRequest(f"{node}: this host has only the logs of {', '.join(names)} and supervisor")
         raise InvalidRequest(f"{node}: no such node; there are {', '.join(names)}, and supervisor")
     shown = names if node is None else [node]
-    kind = output.ScriptLog if scripts else output.LogFile
-    files = [kind(name, Path(settings.log.directory) / f"{name}.log") for name in shown]
+    log_class = output.ScriptLog if scripts else output.LogFile
+    files = [log_class(name, Path(settings.log.directory) / f"{name}.log") for name in shown]
     colour = wants_colour(sys.stdout.fileno(), os.environ)
     prefixer = output.Prefixer(names, colour=colour)
     if scripts and not hook_notes.logs_output(settings):
@@ -499,7 +514,11 @@ def _request(
 
 
 def _names_of(control: ControlClient, settings: Config, words: list[str] | None) -> list[str]:
-    """Return the nodes that `words` mean. Roles change as nodes stop, and a mistyped name must harm no other node."""
+    """Return the node names for `words`, which are names or roles such as ``leader``.
+
+    All are resolved before any node is touched: roles change as nodes stop, and a mistyped name must harm no other
+    node.
+    """
     if words and words[1:]:
         words = [*dict.fromkeys(resolve_roles(settings, words))]
     ask = partial(control.ask, "which", timeout_s=launch.patience_s(settings))
@@ -594,7 +613,7 @@ def remove(
     Exit code 1: the node is removed, but its follower hook failed or did not finish, so your service may still be up.
     """
     settings = _load_running(directory, config_file, strict=True)
-    said: list[str] = []
+    warnings: list[str] = []
     from zraft.cli.common import removal  # noqa: PLC0415 - as in `add`
     from zraft.cluster import resize  # noqa: PLC0415
     from zraft.cluster.pending_cleanups import CleanupCheck  # noqa: PLC0415
@@ -604,13 +623,13 @@ def remove(
 
     def confirm(members: Members, name: str) -> None:
         warning = resize.failures_after_removal(members, [name])
-        said.append(removal.confirm(settings, members, [name], warning, yes=yes)[0])
+        warnings.append(removal.confirm(settings, members, [name], warning, yes=yes)[0])
         removed.append(name)
 
     message = resize.remove(settings, node, timeout, confirm)
     with _reporting_services(partial(check.after_stop, removed)):
         print(message, flush=True)
-        for line in filter(None, said):
+        for line in filter(None, warnings):
             print(line, file=sys.stderr)
 
 
@@ -660,6 +679,7 @@ def _load(directory: Path | None, config_file: Path | None, *, strict: bool = Fa
 
 
 def _read(directory: Path | None, config_file: Path | None, *, strict: bool = False) -> Config:
+    """Load the configuration that ``--dir``, ``--config`` or the environment names."""
     if directory is not None and config_file is not None:
         raise ConfigError(TWO_CLUSTERS)
     if config_file is None and not os.environ.get("ZRAFT_CONFIG") and os.environ.get("ZRAFT_DIR"):
@@ -709,6 +729,7 @@ def _find_running(directory: Path | None, config_file: Path | None, *, strict: b
 
 
 def _has_nodes(settings: Config) -> bool:
+    """Return whether a node of this cluster answers."""
     try:
         return is_answering(settings)
     except KeyRefused:  # These are the nodes of another cluster.

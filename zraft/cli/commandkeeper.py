@@ -1,6 +1,7 @@
-"""Becomes the command of a ``zraft leader --watch`` of version 0.6 or older, which starts this file for each run.
+"""Runs the command of a ``zraft leader --watch`` of version 0.6 or older, which starts this file for each run.
 
-It leads a process group, which must be killed if its standard input, a pipe, closes while the command runs.
+This process leads a process group, and replaces itself by the command. Its standard input is a pipe from the watch. If
+that pipe closes while the command runs, a grandchild kills the whole group.
 """
 
 import os
@@ -9,7 +10,8 @@ import sys
 from contextlib import suppress
 
 if __name__ == "__main__":
-    PID, COMMAND = os.getpid(), sys.argv[1:]  # noqa: TID251 - runs without site-packages, so without typer
+    PID = os.getpid()
+    COMMAND = sys.argv[1:]  # noqa: TID251 - runs without site-packages, so without typer
     if not os.fork():  # noqa: TID251 - a program of its own
         signal.signal(signal.SIGTERM, signal.SIG_IGN)  # It is meant for the command.
         # A grandchild watches, since the command may wait for all of its own children.

@@ -73,7 +73,7 @@ _CommandLineError: type[Any] = next(kind for kind in typer.BadParameter.__mro__ 
 
 
 class _Commands(usage.Group):
-    """Imports the module of a command."""
+    """The top-level group, which imports the module of a command only when that command is used."""
 
     def list_commands(self, ctx: Any) -> list[str]:
         return NAMES
@@ -108,7 +108,7 @@ def _load(name: str) -> Any:
 
 
 def _add_directory(command: Any) -> None:
-    """Add ``--dir`` after each ``--config`` of a command and those in it, unless they have a ``--dir`` of their own."""
+    """Add ``--dir`` after the ``--config`` of a command and of its subcommands, unless they declare it themselves."""
     options = [each.opts[0] for each in command.params]
     if "--config" in options and "--dir" not in options:
         command.params.insert(options.index("--config") + 1, directory_option())
@@ -176,15 +176,15 @@ def run(arguments: list[str]) -> int:
 
 
 def _with_port(arguments: list[str]) -> list[str]:
-    """Return the arguments with the default port after ``--http``, whose value can be left out.
+    """Return the arguments with the default port inserted after a ``--http`` that has no value.
 
-    Typer knows no such options.
+    Typer does not support options whose value is optional.
     """
     if arguments[:2] != ["cluster", "up"] or "--http" not in arguments[: [*arguments, "--"].index("--")]:
         return arguments
-    at = arguments.index("--http") + 1
+    value_at = arguments.index("--http") + 1
     return (
         arguments
-        if arguments[at : at + 1] and arguments[at].isdigit()
-        else [*arguments[:at], HTTP_PORT, *arguments[at:]]
+        if arguments[value_at : value_at + 1] and arguments[value_at].isdigit()
+        else [*arguments[:value_at], HTTP_PORT, *arguments[value_at:]]
     )

@@ -110,7 +110,7 @@ def completion(shell: Annotated[str, typer.Argument(metavar="SHELL", help="bash,
 
 
 def _places(command: Any, path: str, values: dict[str, str]) -> Iterator[_Place]:
-    """Yield the command and all commands in it; add to `values` what each option takes."""
+    """Yield the command and all its subcommands; add to `values` which kind of value each option takes."""
     names = command.list_commands(None) if hasattr(command, "list_commands") else []
     inner = {name: command.get_command(None, name) for name in names}
     words = [_Word(name, each.get_short_help_str(99)) for name, each in inner.items()]
@@ -237,10 +237,12 @@ def _described(words: list[_Word]) -> str:
 
 
 def _map(values: dict[str, str]) -> str:
+    """Return the items of an associative array of bash."""
     return " ".join(f"[{_quote(name)}]={_quote(value)}" for name, value in values.items())
 
 
 def _pairs(values: dict[str, str]) -> str:
+    """Return the items of an associative array of zsh."""
     return " ".join(f"{_quote(name)} {_quote(value)}" for name, value in values.items())
 
 

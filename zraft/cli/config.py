@@ -60,6 +60,7 @@ def show(
 
 
 def _why_not(config: Config, node: NodeId, status: Status | None) -> ZraftError:
+    """Return the error that says why a node has not reported its settings."""
     if status is None:
         return unanswered(config, node)
     if status.side is None:

@@ -1,4 +1,4 @@
-"""The work of ``zraft member drain`` and ``undrain``: checks the versions, and waits until the script has moved."""
+"""The work of ``zraft member drain`` and ``undrain``: checks the versions, and waits until the job has moved."""
 
 from zraft.cli.common.streams import print_note
 from zraft.client.client import Client
@@ -11,11 +11,11 @@ from zraft.raft.types import NodeId
 from zraft.wire.requests import Members
 
 _REQUEST_S = 5.0
-"""The longest wait for a leader. The rest of the time limit is for the scripts."""
+"""The longest wait for a leader. The rest of the timeout is for the job and its hooks."""
 
 
 def set_drained(config: Config, node: NodeId, timeout_s: float | None, *, is_drained: bool) -> Members:
-    """Drain a member and wait until the leader script is ready elsewhere, or end a drain; return the members."""
+    """Drain a member and wait until the job is ready elsewhere, or end a drain; return the members."""
     config, statuses = ask_all(config)
     if old := [name for name, each in statuses.items() if each and each.leader and each.feature_level < DRAINS]:
         # An older leader would not answer at all.

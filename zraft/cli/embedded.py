@@ -23,7 +23,7 @@ from zraft.system.parent import die_with_process
 
 
 def main(fields: dict[str, Any]) -> None:
-    """Carry out an `Order`, and exit."""
+    """Run the node that the parent has described in the fields of an `Order`, and exit with its code."""
     order = msgspec.convert(fields, Order)
     die_with_process(order.parent)
     os.set_inheritable(order.reports, False)
@@ -31,8 +31,8 @@ def main(fields: dict[str, Any]) -> None:
     try:
         code = _run(order)
     except ZraftError as error:
-        public = next(each for each in type(error).__mro__ if each.__module__ == ZraftError.__module__)
-        _report(order, Report(public.__name__, str(error)))
+        public_class = next(each for each in type(error).__mro__ if each.__module__ == ZraftError.__module__)
+        _report(order, Report(public_class.__name__, str(error)))
         code = error.exit_code
     log_sinks.flush()
     os._exit(code)  # Threads and exit handlers of the user's main file belong to the parent.
@@ -52,7 +52,7 @@ def _run(order: Order) -> int:
 
 
 def _as_in_parent(order: Order) -> dict[str, str]:
-    """Make the modules of the machines importable from where the parent has them; return the machines."""
+    """Make the modules of the state machines importable as in the parent; return the class path of each machine."""
     machines = order.config.machines
     import_path.look_in(order.path, [each for each in machines.values() if not each.startswith(f"{MAIN}:")])
     for name, place in order.modules.items():
@@ -74,6 +74,7 @@ def _pin_main_file(file: Path) -> str:
 
 
 def _spec(name: str, place: str | list[str]) -> ModuleSpec:
+    """Return the spec of a module in a file, or of a namespace package in a list of directories."""
     if isinstance(place, list):
         namespace = ModuleSpec(name, None)
         namespace.submodule_search_locations = place
@@ -86,5 +87,6 @@ def _spec(name: str, place: str | list[str]) -> ModuleSpec:
 
 
 def _report(order: Order, report: Report) -> None:
+    """Tell the parent that the node is ready, or why it has failed."""
     report.message = report.message.encode(errors="backslashreplace").decode()
     os.write(order.reports, msgspec.json.encode(report) + b"\n")

@@ -1,4 +1,7 @@
-"""``zraft escort``: moves the formation of the nodes, and shows it as a table or as a map."""
+"""``zraft escort``: a demo in which each node has a position on a plane, in a formation around the leader.
+
+The commands move the formation, once or in a *march* of many steps, and show it as a table or as a map.
+"""
 
 import contextlib
 import json
@@ -26,8 +29,10 @@ from zraft.text import fit, wants_colour
 app = typer.Typer(help="A demo of replicated state: move points on a map.", add_completion=False, no_args_is_help=True)
 
 _MARCH_CONTINUES = "the march continues; see zraft escort positions --watch"
-_POLL_MIN_S, _POLL_MAX_S = 0.05, 1.0
-"""Bounds of the time between two requests while `march` waits for the arrival."""
+_POLL_MIN_S = 0.05
+"""The shortest time between two requests while `march` waits for the arrival."""
+_POLL_MAX_S = 1.0
+"""The longest such time."""
 _NEGATIVE = {"ignore_unknown_options": True}
 """Makes -1 a number, not an unknown option."""
 X = Annotated[str, typer.Argument(metavar="X", help="Distance to the right; at most three decimals.")]
@@ -112,6 +117,7 @@ def _poll_march(client: Client, current: March) -> March:
 
 
 def _until_arrival_s(formation: Formation, current: March) -> float:
+    """Return how long to wait before the next request: the expected time until the arrival, within limits."""
     leader = leader_position(formation.positions)
     distance = 0.0 if leader is None else hypot(current.goal[0] - leader[0], current.goal[1] - leader[1])
     return min(max(_POLL_MIN_S, distance * current.every_ms / 1_000), _POLL_MAX_S)
@@ -226,8 +232,12 @@ def _colour() -> bool:
 
 _SIDE = 2 * PLACE_UNITS_MAX
 """Width and height of the map in units. The leader is in the middle, and all places of the formation are within it."""
-_COLUMNS_MAX, _ROWS_MAX, _ROWS_MIN = _SIDE + 1, _SIDE // 2 + 1, 5
-"""At most one column per unit and one row per two units, because a character is twice as high as wide."""
+_COLUMNS_MAX = _SIDE + 1
+"""The map has at most one column per unit."""
+_ROWS_MAX = _SIDE // 2 + 1
+"""It has at most one row per two units, because a character is twice as high as wide."""
+_ROWS_MIN = 5
+"""With less room, the map is left out."""
 _DOTS_EVERY = 10
 """Units between two dots of the background, which make movement visible."""
 _LEADER = "leader"
@@ -264,10 +274,12 @@ def _march_line(march: March) -> str:
 
 def draw_formation(title: str, formation: Formation, columns: int, height: int, *, colour: bool) -> list[str]:
     """Return a frame of title, map and table: at most `height` lines, each at most `columns` wide."""
-    below = formation_table(formation, colour=colour)
-    rows = min(_ROWS_MAX, height - len(below) - 1)
-    above = draw_map(formation, min(columns, _COLUMNS_MAX), rows) if rows >= _ROWS_MIN else []
-    return [fit(title, columns), *above, *(line if colour else fit(line, columns) for line in below)][: max(1, height)]
+    table_lines = formation_table(formation, colour=colour)
+    rows = min(_ROWS_MAX, height - len(table_lines) - 1)
+    map_lines = draw_map(formation, min(columns, _COLUMNS_MAX), rows) if rows >= _ROWS_MIN else []
+    return [fit(title, columns), *map_lines, *(line if colour else fit(line, columns) for line in table_lines)][
+        : max(1, height)
+    ]
 
 
 def draw_map(formation: Formation, columns: int, rows: int) -> list[str]:
@@ -291,7 +303,8 @@ class _Canvas:
         self._cells = [[" "] * columns for _ in range(rows)]
 
     def draw_dots(self) -> None:
-        first_x = -(-self._left // _DOTS_EVERY)
+        """Draw the background: a dot wherever both coordinates are multiples of `_DOTS_EVERY`."""
+        first_x = -(-self._left // _DOTS_EVERY)  # Rounded up.
         first_y = self._top // _DOTS_EVERY
         for x in range(int(first_x), int(first_x) + _SIDE // _DOTS_EVERY + 1):
             for y in range(int(first_y), int(first_y) - _SIDE // _DOTS_EVERY - 1, -1):

@@ -69,18 +69,18 @@ def events(
         config.cluster_id, endpoints, kinds=kinds, since_ms=begin_ms, timeout_s=timeout, keyring=keyring_of(config)
     )
     past = completed(past, records, [*present, *removed], kinds, begin_ms)
-    silence = Unavailable(
+    unreachable_error = Unavailable(
         f"none of {', '.join(endpoints)} answers ({config.source}); start the cluster with zraft cluster up"
     )
-    is_silent = len(past.unanswered) == len(endpoints) > 0 and not follows
-    if is_silent and not past.streams:
-        raise silence
+    are_all_unreachable = len(past.unanswered) == len(endpoints) > 0 and not follows
+    if are_all_unreachable and not past.streams:
+        raise unreachable_error
     for note in past.notes():
         print_note(note)
     if json and not follows:
         print(f"[{','.join(map(event_as_json, merged(past.streams)))}]")
-        if is_silent:
-            raise silence
+        if are_all_unreachable:
+            raise unreachable_error
         return
     width = max(map(len, (*endpoints, *removed)))
 
@@ -89,10 +89,10 @@ def events(
             print(event_as_json(event) if json else event_as_text(event, width, dated=True))
         sys.stdout.flush()
 
-    if not (json or follows or is_silent or any(past.streams)):
+    if not (json or follows or are_all_unreachable or any(past.streams)):
         print_note("no recorded event matches")
     show(merged(past.streams) if json else in_order_of_time(merged(past.streams)))
-    if is_silent:
-        raise silence
+    if are_all_unreachable:
+        raise unreachable_error
     if follows:
         follow(config, past.readings, show, lambda name: [] if wanted else readings(name, kinds, begin_ms))

@@ -1,4 +1,4 @@
-"""What lets ``zraft lock`` take the command lines of flock(1): its options, and a command without ``--``."""
+"""Lets ``zraft lock`` accept the command lines of flock(1): its options, and a command without ``--``."""
 
 import os
 from itertools import takewhile

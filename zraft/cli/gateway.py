@@ -41,6 +41,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(add_completion=False)
 _AGAIN_S = 1.0
+"""The pause before a key file that the cluster has refused is read again."""
 
 
 @app.command()
@@ -73,7 +74,7 @@ def gateway(
     """
     if supervised is not None:
         die_with_parent(supervised)
-    place = None if listen is None else place_of(listen)
+    address = None if listen is None else place_of(listen)
     try:
         from zraft.gateway import access, server, variables  # noqa: PLC0415 - an extra
         from zraft.gateway.settings import PORT, Settings  # noqa: PLC0415
@@ -84,19 +85,19 @@ def gateway(
         print(hashed(_read_password()))
         return
     check_file_limit()
-    others = variables.read(os.environ)
-    host, port = place or (others.host or "127.0.0.1", others.port or PORT)
+    from_environment = variables.read(os.environ)
+    host, port = address or (from_environment.host or "127.0.0.1", from_environment.port or PORT)
     settings = Settings(
         host,
         port,
         None if advertise is None else url_of(advertise),
-        node or others.node,
+        node or from_environment.node,
         cert,
         key,
         client_ca,
         users,
         insecure=insecure,
-        variables=others,
+        variables=from_environment,
     )
     access.check_protection(settings)  # Before any waiting.
     listener = server.listen(settings) if wait else None

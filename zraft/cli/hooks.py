@@ -72,7 +72,9 @@ _BY_HAND = (
 )
 _COLUMNS = Columns(("NODE", "SEQ", "EVENT", "TERM", "STARTED", "ENDED", "EXIT", "REASON"), times=("STARTED", "ENDED"))
 _PREVIOUS_ROLES = {"leader": "follower", "follower": None, "stop": "leader"}
+"""For the example of ``hooks run``: the role that a node typically had before each event."""
 _REASONS = {"follower": "startup", "stop": "shutdown"}
+"""For the same example: the typical reason for each event."""
 
 
 # -- check -------------------------------------------------------------------------------------------------------------
@@ -93,7 +95,11 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     mistakes, warnings = check_hooks(found)
     warnings += [] if mistakes else check_commands(found)[1]
     warnings += [] if family.can_find_descendants() else [_ONLY_GROUPS]
-    settings = None if mistakes else hook_settings(found, found.nodes[0].id if found.nodes else "n1", {})
+    if mistakes:
+        settings = None
+    else:
+        any_node = found.nodes[0].id if found.nodes else "n1"
+        settings = hook_settings(found, any_node, {})
     warnings += [] if settings is None else _of_running_nodes(written, settings, as_json=as_json)
     if as_json:
         checked = (
@@ -110,7 +116,7 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
 
 
 def _of_running_nodes(config: Config, settings: HookSettings, *, as_json: bool) -> list[str]:
-    """Return how this host's nodes differ from the file, and how long the next leader waits for a stop script."""
+    """Return how this host's nodes differ from the file, and how long the next leader waits for a follower hook."""
     worded: Callable[[str], str] = str if as_json else for_display
     answers = drift.running(config)
     differing = drift.by_text(drift.file_warnings(config, answers, shown="hooks"))
@@ -139,8 +145,8 @@ def _as_keys(config: Config, settings: HookSettings) -> dict[str, Any]:
 def _program_keys(config: Config, event: str, program: Program) -> dict[str, Any]:
     configured = config.hooks.program(event)
     assert configured is not None, f"a program for {event} that is not configured"
-    leaders = {"mode": program.mode.value, "on_success": configured.on_success} if event == "leader" else {}
-    leaders |= {"on_failure": on_failure} if (on_failure := config.hooks.on_failure_of(event)) else {}
+    event_keys = {"mode": program.mode.value, "on_success": configured.on_success} if event == "leader" else {}
+    event_keys |= {"on_failure": on_failure} if (on_failure := config.hooks.on_failure_of(event)) else {}
     return {
         "run": list(program.argv),
         "command": _command_line(event, program),
@@ -148,7 +154,7 @@ def _program_keys(config: Config, event: str, program: Program) -> dict[str, Any
         "inherit_env": configured.inherit_env,
         "sigterm": configured.sigterm,
         "stop_signal": configured.stop_signal,
-        **leaders,
+        **event_keys,
         "timeout_ms": program.timeout_ms,
         "user": configured.user,
         "cwd": program.cwd or os.path.dirname(config.path) or "/",
@@ -167,6 +173,7 @@ def _file(path: str) -> dict[str, str]:
 
 
 def _handover(config: Config, settings: HookSettings) -> dict[str, Any]:
+    """Return, for JSON, how long the next leader waits after the loss of a host, and the parts of that wait."""
     due_ms = power_off_ms(settings, config.election.timeout_upper_ms)
     power_off = {"power_off_ms": due_ms, "on_power_off_failure": config.hooks.on_power_off_failure}
     return {
@@ -240,13 +247,16 @@ def _current_leader(found: Config) -> Leader | None:
 
 def _example(event: str, node: str, leader: Leader | None) -> RunContext:
     """Return typical circumstances in which `node` runs the program of `event`."""
-    leads = node if event in ("leader", "power_off") else None if leader is None else leader.node
+    if event in ("leader", "power_off"):
+        leader_name: str | None = node
+    else:
+        leader_name = None if leader is None else leader.node
     return RunContext(
         role="leader" if event == "leader" else "follower",
         previous=_PREVIOUS_ROLES.get(event, "follower"),
         term=1 if leader is None else leader.term,
         reason=_REASONS.get(event, "election"),
-        leader=leads,
+        leader=leader_name,
         leader_before=None,
         commit_index=0,
         target=_NO_TARGET if event == "power_off" else "",
@@ -330,6 +340,7 @@ def _line(run: HookRun, previous: HookRun | None) -> Line:
 
 
 def _reason_text(run: HookRun, previous: HookRun | None) -> str:
+    """Return the column REASON: why a hook ran, or why it was stopped or skipped."""
     if run.target:
         return PowerOff.of(run).text
     end = end_text(run)

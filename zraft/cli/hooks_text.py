@@ -32,6 +32,7 @@ def check_lines(config: Config, settings: HookSettings) -> list[str]:
 
 
 def _result(job: Job) -> str:
+    """Return the sentence that says which hooks can run."""
     names = [name_in(job, event) for event in job.scripts]
     if not names:
         return "No hooks are set."
@@ -42,16 +43,16 @@ def _result(job: Job) -> str:
 
 
 def _fields(config: Config, job: Job, settings: HookSettings) -> Iterator[Field]:
-    """Yield each script with its settings. The leader and follower hooks are listed even if they are not set."""
+    """Yield each hook with its settings. The leader and follower hooks are listed even if they are not set."""
     directories = {program.cwd for program in settings.programs.values()}
-    shared = directories.pop() if len(directories) == 1 else None
+    shared_directory = directories.pop() if len(directories) == 1 else None
     for event in HOOK_EVENTS:
         hook = job.scripts.get(event)
         if isinstance(hook, Hook):
             program = settings.programs[event]
             yield name_in(job, event), command_text(hook)
             yield "", ", ".join(_rules(config, event, program))
-            directory = None if shared else program.cwd
+            directory = None if shared_directory else program.cwd
             if details := [*_surroundings(hook, directory), *_signals(hook, program)]:
                 yield "", ", ".join(details)
         elif event in _PAIR:
@@ -60,13 +61,14 @@ def _fields(config: Config, job: Job, settings: HookSettings) -> Iterator[Field]
         yield "Floating IPs", ", ".join(job.ips)
     if job.stop_grace_ms is not None:
         yield "Stop grace", f"{_seconds(job.stop_grace_ms)} at a planned stop, {_seconds(job.grace_ms)} after a fault"
-    if shared:
-        yield "Directory", shared
+    if shared_directory:
+        yield "Directory", shared_directory
     if job.check is not None:
         yield from _check_fields(job.check)
 
 
 def _sample_text(event: str) -> str:
+    """Return which sample ``zraft cluster up`` uses for a hook that is not set."""
     sample = bundled.DIRECTORY / f"{event}.sh"
     is_edited = sample.is_file() and not bundled.is_default(Script.parse([str(sample)]))
     return f"the edited sample {sample}" if is_edited else "a sample"
@@ -84,6 +86,7 @@ def _rules(config: Config, event: str, program: Program) -> Iterator[str]:
 
 
 def _surroundings(script: Hook | Check, directory: str | None) -> Iterator[str]:
+    """Yield the user, the directory and the environment of a hook or health check, where they are set."""
     if script.user is not None:
         yield f"as user {script.user}"
     if directory is not None:
@@ -95,6 +98,7 @@ def _surroundings(script: Hook | Check, directory: str | None) -> Iterator[str]:
 
 
 def _signals(hook: Hook, program: Program) -> Iterator[str]:
+    """Yield how a hook is stopped, if that is not SIGTERM to all of its processes."""
     if program.signal_to is SignalTo.GROUP:
         yield f"SIG{hook.stop_signal} goes to its process group first"
     elif program.signal_to is SignalTo.MAIN:
@@ -119,25 +123,25 @@ def _check_fields(check: Check) -> Iterator[Field]:
 
 def _wait_lines(config: Config, settings: HookSettings) -> Iterator[str]:
     """Yield the wait of the next leader, and its parts with the settings that change them."""
-    due_ms = power_off_ms(settings, config.election.timeout_upper_ms)
-    if due_ms is not None:
-        yield f"After the loss of the leader's host, the job pauses {with_power_off(due_ms)}."
-    if due_ms is not None and settings.must_power_off:
+    with_power_off_ms = power_off_ms(settings, config.election.timeout_upper_ms)
+    if with_power_off_ms is not None:
+        yield f"After the loss of the leader's host, the job pauses {with_power_off(with_power_off_ms)}."
+    if with_power_off_ms is not None and settings.must_power_off:
         yield "While the power-off hook fails, the job does not start (--on-power-off-failure block)."
         return
-    end_ms = settings.grace_ms + settings.kill_margin_ms
+    termination_ms = settings.grace_ms + settings.kill_margin_ms
     if settings.cleaner is None:
-        shares = [(end_ms, "grace period, with a margin (--grace)")]
+        shares = [(termination_ms, "grace period, with a margin (--grace)")]
     else:
         timeout_ms = settings.programs[settings.cleaner].timeout_ms or 0
         setting = "--follower-timeout" if settings.cleaner == "follower" else f"hooks.{settings.cleaner}.timeout_ms"
         shares = [
             (timeout_ms, f"{hook_name(settings.cleaner)} timeout ({setting})"),
-            (2 * end_ms, "two grace periods, with margins (--grace)"),
+            (2 * termination_ms, "two grace periods, with margins (--grace)"),
         ]
     total_ms = waits_ms(settings)
     shares.append((total_ms - sum(ms for ms, _ in shares), "detection and clock drift"))
-    case = "the leader's host is lost" if due_ms is None else "the power-off hook fails"
+    case = "the leader's host is lost" if with_power_off_ms is None else "the power-off hook fails"
     yield f"If {case}, the next leader waits {_seconds(round(total_ms, -2))}:"
     amounts = [_seconds(round(ms, -2)) for ms, _ in shares]
     width = max(map(len, amounts))

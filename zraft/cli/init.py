@@ -84,7 +84,7 @@ def init(
         print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token), indent=2))
         return
     options.note_unsaved(settings)
-    again = "".join(f" --floating-ip {each}" for each in machine.floating_ips) + as_words(machine.edit)
+    join_flags = "".join(f" --floating-ip {each}" for each in machine.floating_ips) + as_words(machine.edit)
     output = [] if no_start else hook_notes.output_lines(settings, where.strip())
     created = f"created the cluster {name} in {machine.directory.path}"
-    print(created, state, *options.start_lines(settings), *output, invitation(token, again), sep="\n")
+    print(created, state, *options.start_lines(settings), *output, invitation(token, join_flags), sep="\n")

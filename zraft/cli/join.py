@@ -86,21 +86,21 @@ def join(
     )
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
     options.note_scripts(settings, edit)
-    known = None if no_start else _take_part(machine, settings, timeout)
-    if known is None:
+    members = None if no_start else _start_and_await_vote(machine, settings, timeout)
+    if members is None:
         lines = [f"{settings.nodes[0].id} may join {settings.cluster.name}", options.not_started(settings, directory)]
     else:
-        lines = [_joined(settings, known), resize.failures_allowed(known)]
+        lines = [_joined(settings, members), resize.failures_allowed(members)]
     if not as_json:
         options.note_unsaved(settings)
         output = [] if no_start else hook_notes.output_lines(settings, options.where(settings, directory).strip())
         print(*lines, *options.start_lines(settings), *output, sep="\n")
         return
     keys = options.node_keys(settings, started=not no_start)
-    if known is not None:
+    if members is not None:
         keys |= {
-            "voters": [each.node for each in known.members if each.role == "voter"],
-            "may_fail": resize.may_fail(known),
+            "voters": [each.node for each in members.members if each.role == "voter"],
+            "may_fail": resize.may_fail(members),
         }
         if not keys["may_fail"]:
             print_note(lines[-1])
@@ -108,12 +108,13 @@ def join(
 
 
 def _names_token(words: list[str]) -> bool:
+    """Return whether the words after ``--`` give a token, or its file, instead of a job."""
     is_plain_file = os.path.exists(words[0]) and not os.access(words[0], os.X_OK)
     return words == ["-"] or looks_like_token("".join(words)) or (is_plain_file and not words[1:])
 
 
 def _token(words: list[str]) -> Token:
-    """Return the token that the arguments give; it has become several if it was pasted with line breaks."""
+    """Return the token that the arguments give. A token that was pasted with line breaks arrives as several words."""
     if words == ["-"]:
         return read_token(_from_input(), "standard input")
     if len(words) > 1 or not os.path.exists(words[0]):
@@ -139,7 +140,7 @@ def _from_input() -> str:
     return text
 
 
-def _take_part(machine: Machine, settings: Config, timeout_s: float) -> Members:
+def _start_and_await_vote(machine: Machine, settings: Config, timeout_s: float) -> Members:
     """Start the node, and wait until it votes."""
     node = settings.nodes[0].id
 

@@ -66,7 +66,7 @@ def create(
     if prefix == "":
         raise ConfigError("--prefix is empty, which would allow the whole store; leave it out if that is meant")
     path = output or Path(f"{name}.yaml")
-    shown = one_line(named_files.output_name(path))
+    file_name = one_line(named_files.output_name(path))
     report = named_files.report_stream(path)
     config = client_config(config_file)
     start = os.fsencode(prefix or "")
@@ -78,21 +78,23 @@ def create(
         if is_new and (warning := exposure(path)):
             print_note(warning)
     elif replace:
-        raise ConfigError(f"--replace needs a file, and {shown} is none; first run zraft key revoke {name}")
+        raise ConfigError(f"--replace needs a file, and {file_name} is none; first run zraft key revoke {name}")
     elif keep:
-        raise ConfigError(f"--keep: {shown} is no file that could have a key already; name one, or leave --keep out")
+        raise ConfigError(
+            f"--keep: {file_name} is no file that could have a key already; name one, or leave --keep out"
+        )
     else:
         (key, text), is_new = send_key_file(config, path, name, role.value, prefix=start, timeout_s=timeout), True
     if key.prefix and role in (Role.MONITOR, Role.ADMIN):
-        like = "only the status" if role is Role.MONITOR else "no more than the role write"
-        print(f"zraft: note: with a prefix, the role {role.value} allows {like}", file=sys.stderr)
+        allowed = "only the status" if role is Role.MONITOR else "no more than the role write"
+        print(f"zraft: note: with a prefix, the role {role.value} allows {allowed}", file=sys.stderr)
     if len(listed := load(path, text=text, env={}).nodes) == 1:
-        again = f"when more nodes have joined, repeat this command with --keep{' on its file' if text else ''}"
-        print(f"zraft: note: {shown} names only the node {listed[0].id}; {again}", file=sys.stderr)
+        advice = f"when more nodes have joined, repeat this command with --keep{' on its file' if text else ''}"
+        print(f"zraft: note: {file_name} names only the node {listed[0].id}; {advice}", file=sys.stderr)
     if as_json:
         print(json.dumps(_object(key) | {"file": str(path)}), file=report)
     else:
-        print(f"{'created' if is_new else 'kept'} the key {described(key)} in {shown}", file=report)
+        print(f"{'created' if is_new else 'kept'} the key {described(key)} in {file_name}", file=report)
 
 
 @app.command("list")
@@ -122,6 +124,7 @@ def revoke(name: Name, *, config_file: ConfigFile = None, timeout: Timeout = 5.0
 
 
 def _client(config_file: Path | None, timeout_s: float) -> Client:
+    """Return a client of the cluster; raise if the cluster is not encrypted, since it has no keys then."""
     config = client_config(config_file)
     encrypted(config)
     return Client(config, timeout_s=timeout_s)

@@ -10,7 +10,7 @@ from zraft.client.observe.leader import SILENT_MS, Leader, Leadership
 from zraft.config import Config
 
 UNANSWERED_MS = 2 * SILENT_MS
-"""After this long without an answer, no node answers: each was asked at least once in that time."""
+"""The time without any answer after which the watch warns. Each node is asked at least once in that time."""
 
 
 def watch(
@@ -29,7 +29,7 @@ def watch(
     unanswered = (
         f"no node of {config.cluster.name} answers ({config.source}); watching until one does; see zraft cluster status"
     )
-    warned_at = -math.inf  # The last answer before the last warning: there is one warning for each silence.
+    warned_at = -math.inf  # When the last answer before the last warning came, so that each outage warns once.
 
     def take(ready: list[Any]) -> None:
         nonlocal warned_at

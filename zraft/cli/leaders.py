@@ -53,8 +53,8 @@ def leaders(
     with Client(config := find_config(config_file), timeout_s=timeout) as client:
         client.history.records = LocalRecords(config)
         periods = client.history.leader_periods(note=print_note)
-    shown = [_Row(one, after) for one, after in zip_longest(periods, periods[1:])]
-    recent = [row for row in shown if term in (None, row.period.term) and (row.to_ms or begin_ms) >= begin_ms]
+    rows = [_Row(one, after) for one, after in zip_longest(periods, periods[1:])]
+    recent = [row for row in rows if term in (None, row.period.term) and (row.to_ms or begin_ms) >= begin_ms]
     print_terms(newest(recent, last), term, _as_keys if as_json else None, _COLUMNS, _lines)
     if client.history.silence is not None:
         raise client.history.silence
@@ -74,7 +74,7 @@ class _Row(NamedTuple):
 
     @property
     def to_ms(self) -> int | None:
-        """When the leader ceased to lead; if the next one followed within `GAP_MS`, when that was elected."""
+        """When this leadership ended. If the next leader was elected within `GAP_MS`, the time of that election."""
         to_ms = self.period.to_ms
         follows_at_once = to_ms is not None and self.next_ms is not None and self.next_ms - to_ms < GAP_MS
         return self.next_ms if follows_at_once else to_ms

@@ -1,4 +1,4 @@
-"""``zraft lease``: leases of the key-value store, whose keys go with them."""
+"""``zraft lease``: manages the leases of the key-value store. When a lease ends, its keys are deleted."""
 
 import json
 import sys
@@ -80,7 +80,7 @@ def keep_alive(
 
 
 def _renewed(client: Client, number: int) -> LeaseView | None:
-    """Keep a lease alive as soon as a leader answers; say once that none does."""
+    """Renew a lease, and retry until a leader answers; print a note at the first failure. None if it has ended."""
     has_said = False
     while True:
         try:

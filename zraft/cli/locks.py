@@ -71,11 +71,11 @@ def _line(each: Contender, has_kinds: bool) -> Line:
 
 
 def _obstacles(found: list[Contender]) -> list[str]:
-    """Return a line for each key that is waited for, although it is none of that lock."""
-    places = {(each.name, each.key) for each in found}
+    """Return a line for each key that blocks a lock, although it belongs to no holder or waiter of that lock."""
+    contenders = {(each.name, each.key) for each in found}
     return [
         f"key {printable_word(each.behind)} keeps {printable(each.name)} taken,"
         f" as each key below {printable(each.name)}/ does"
         for each in found
-        if each.behind is not None and (each.name, each.behind) not in places
+        if each.behind is not None and (each.name, each.behind) not in contenders
     ]

@@ -70,15 +70,15 @@ def show(
         raise ConfigError(f"--from {first} --to {last}: the first entry comes after the last")
     source = _open_source(target, config_file, timeout)
     log = source.log
-    wanted = (max(first or log.first, log.first), min(last or log.last, log.last))
-    if source.damage and wanted[0] > wanted[1]:
+    bounds = (max(first or log.first, log.first), min(last or log.last, log.last))
+    if source.damage and bounds[0] > bounds[1]:
         raise _incomplete(source)
-    if (first or last) and wanted[0] > wanted[1]:
+    if (first or last) and bounds[0] > bounds[1]:
         have = f"its log has {log.first} to {log.last}" if log.last >= log.first else "its log is empty"
         raise NotFound(f"{log.name}: no entry from {first or log.first} to {last or 'the last'}; {have}")
     if (first or 1) < log.first:
         print(f"zraft: note: entries before {log.first} are in a snapshot, and no longer in the log", file=sys.stderr)
-    entries = source.entries(*wanted)
+    entries = source.entries(*bounds)
     if as_json:
         _print_json(entries, log.knows_applied)
     else:
@@ -136,6 +136,7 @@ class _Source(NamedTuple):
 
 
 def _open_source(target: str, config_file: Path | None, timeout_s: float) -> _Source:
+    """Return the log of the node or directory `target`. A word that could be either means the node."""
     if "/" in target or target in (".", ".."):
         return _directory_source(Path(target), config_file)
     try:
@@ -181,6 +182,7 @@ def _fetch_range(config: Config, node: str, timeout_s: float, first: int, last: 
 
 
 def _ask(config: Config, node: str, timeout_s: float, count: int, until: int) -> Status:
+    """Return a node's status with `count` log entries up to the index `until`, or raise `Unavailable`."""
     request = partial(StatusRequest, log=count, until=until)
     reply = ask_nodes(config, request, nodes=[node], timeout_s=timeout_s)[node]
     status = None if reply is None else read_status(reply.result)
@@ -193,7 +195,10 @@ def _ask(config: Config, node: str, timeout_s: float, count: int, until: int) ->
 
 
 def _describers_here(directory: Path) -> Mapping[str, Callable[[bytes], str]]:
-    """Return the local cluster's command describers if `directory` is one of its nodes'; else the built-in ones."""
+    """Return the functions that turn commands into text, by state machine.
+
+    They include the user's machines only if `directory` belongs to a node of the cluster here.
+    """
     here = config_here()
     if here is not None and Path(here.storage.directory).resolve() == directory.resolve().parent:
         try:

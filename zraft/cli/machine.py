@@ -76,6 +76,7 @@ def call(
 
 
 def _ask(client: Client, name: str, asked: ListMethods | Encode | Decode, kind: Any) -> Any:
+    """Send a request to the shell interface of the machine `name`; return the answer, decoded as the type `kind`."""
     return client.query(name, query_of(asked), msgspec.msgpack.Decoder(kind).decode)
 
 

@@ -21,9 +21,9 @@ __all__ = ["run"]
 _INTERRUPTED = 130
 _BROKEN_PIPE = 141
 _NEW_OBJECTS_MAX = 100_000
-"""Between two garbage collections. Importing a command makes fewer, and they all stay."""
+"""How many new objects start a garbage collection. Importing a command creates fewer, and none is garbage."""
 _UNWRITABLE = 5
-"""The command was carried out, but its output could not be written."""
+"""The exit code if the command was carried out, but its output could not be written."""
 
 
 def run() -> None:
@@ -38,16 +38,17 @@ def run_line(arguments: list[str]) -> int:
     """Run a command on the standard streams, print its errors and notes, and return its exit code."""
     output = streams.prepare()
     try:
-        code = _guarded(arguments, output)
+        code = _run_reporting_errors(arguments, output)
     except SystemExit as leaving:  # As after --help, whose output must be checked too.
         code = int(leaving.code or 0)
     with suppress(OSError):  # `output` keeps the error.
         sys.stdout.flush()
-    for name in ("names", "addressing", "handshakes", "splitbrain"):  # Not imported: many commands need no sockets.
+    # These modules collect warnings while a command runs. They are not imported here: many commands need no sockets.
+    for name in ("names", "addressing", "handshakes", "splitbrain"):
         if module := sys.modules.get(f"zraft.wire.{name}"):
             streams.say("\n".join(module.failures()))
     if output.failure is not None:
-        code = _unheard(output.failure)
+        code = _output_failed(output.failure)
     if code in (_BROKEN_PIPE, _UNWRITABLE):
         _discard(sys.stdout)
     try:
@@ -65,7 +66,7 @@ def _discard(stream: TextIO) -> None:
     os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
-def _guarded(arguments: list[str], output: WholeOutput) -> int:
+def _run_reporting_errors(arguments: list[str], output: WholeOutput) -> int:
     """Run the command; print errors to stderr, and return the exit code."""
     try:
         return _run_command(arguments)
@@ -78,7 +79,7 @@ def _guarded(arguments: list[str], output: WholeOutput) -> int:
         if error is output.failure:
             return _UNWRITABLE
         stdout_is_full = error.errno == errno.ENOSPC and error.filename is None
-        return _unheard(error) if isinstance(error, BrokenPipeError) or stdout_is_full else _unexpected(error)
+        return _output_failed(error) if isinstance(error, BrokenPipeError) or stdout_is_full else _unexpected(error)
     except Exception as error:  # noqa: BLE001 - the outermost frame
         return _unexpected(error)
 
@@ -99,7 +100,7 @@ def _run_command(arguments: list[str]) -> int:
     return commands.run(arguments)
 
 
-def _unheard(error: OSError) -> int:
+def _output_failed(error: OSError) -> int:
     """Return the exit code for a standard output that cannot be written; a closed pipe is no error worth a message."""
     if isinstance(error, BrokenPipeError):
         return _BROKEN_PIPE
@@ -118,6 +119,7 @@ def _shortage(error: Exception) -> str:
 
 
 def _unexpected(error: Exception) -> int:
+    """Print an exception that no command has handled, as one line; return the exit code."""
     if os.environ.get("ZRAFT_DEBUG"):
         traceback.print_exception(error)
     if shortage := _shortage(error):

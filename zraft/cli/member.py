@@ -194,17 +194,17 @@ def remove(
         warning = resize.failures_after_removal(members, nodes)
         cleanups = MemberCleanups(config, nodes)
         question = ". ".join(filter(None, (cleanups.warn_before(yes=yes), warning)))
-        said, await_script = confirm(config, members, nodes, question, yes=yes)
+        later_warning, await_job_end = confirm(config, members, nodes, question, yes=yes)
         show(client.members.remove(*nodes), as_json=as_json)
-    await_script()
+    await_job_end()
     cleanups.warn_after()
-    if said:
-        print(said, file=sys.stderr)
+    if later_warning:
+        print(later_warning, file=sys.stderr)
     _note_secret(config, nodes)
 
 
 def _note_secret(config: Config, removed: Sequence[NodeId]) -> None:
-    """Say that removed members can still pass for nodes."""
+    """Note that the hosts of removed members still have the secret, and so can still pose as nodes."""
     if config.security.secret_file is not None or config.security.key is not None:
         print_note(
             f"the secret is still on the host of {', '.join(removed)}; change it if you no longer control or trust that"
@@ -346,11 +346,13 @@ def _found_endpoints(config: Config, node: NodeId, given: Sequence[str | None]) 
     if any(given):
         raise ConfigError(f"{node} is found by {config.source}; leave out --peer, --client and --events")
     sightings = filter(None, resolver.resolver_of(config).recent().answers.values())
-    there = {each.node for each in sightings if each.cluster_id in (0, config.cluster_id)}
-    known = {each.id for each in config.nodes}
-    if node not in there | known:
+    answering = {each.node for each in sightings if each.cluster_id in (0, config.cluster_id)}
+    member_ids = {each.id for each in config.nodes}
+    if node not in answering | member_ids:
         others = (
-            f"these do, and are no members: {', '.join(sorted(there - known))}" if there - known else "start it first"
+            f"these do, and are no members: {', '.join(sorted(answering - member_ids))}"
+            if answering - member_ids
+            else "start it first"
         )
         raise InvalidRequest(f"{node} does not answer at {config.source}; {others}")
     return members.endpoints_of(config, node)
@@ -411,7 +413,13 @@ def _line(member: Member, known: Members) -> Line:
         text_or_dash(member.endpoints and member.endpoints.peer),
         "; ".join(notes),
     )
-    return Line(cells, "leader" if member.leader else "" if member.answers else "down")
+    if member.leader:
+        style = "leader"
+    elif member.answers:
+        style = ""
+    else:
+        style = "down"
+    return Line(cells, style)
 
 
 def _client(config: Config, timeout_s: float) -> Client:
@@ -419,4 +427,5 @@ def _client(config: Config, timeout_s: float) -> Client:
 
 
 def _is_manual(config: Config, option: bool | None) -> bool:
+    """Return whether a new member is promoted only by command: as the option says, or else the configuration."""
     return config.membership.promote == "manual" if option is None else option

@@ -30,6 +30,7 @@ _FLAGS = {
     "--log-json": ("log_json", True),
     "--no-log-json": ("log_json", False),
 }
+"""For each option without a value, the parameter of `node_process.run` that it sets, and the value."""
 _VALUES: dict[str, tuple[str, Callable[[str], object]]] = {
     "--id": ("node", str),
     "--config": ("config_file", Path),
@@ -39,10 +40,11 @@ _VALUES: dict[str, tuple[str, Callable[[str], object]]] = {
     "--status-every": ("status_every", _interval),
     "--supervised": ("supervised", int),
 }
+"""For each option with a value, the parameter that it sets, and the function that converts the value."""
 
 
 def options_of(arguments: list[str]) -> dict[str, Any] | None:
-    """Return the arguments for `node_process.run`; None if the line is one for typer."""
+    """Return the arguments for `node_process.run`; None if typer must parse the line, as with a repeated option."""
     if arguments[:2] != ["node", "run"]:
         return None
     given: list[tuple[str, object]] = []

@@ -33,7 +33,7 @@ def run(
     supervised: int | None = None,
 ) -> int:
     """Run a node in this process until SIGTERM; return the exit code."""
-    streams.reader_wait_s = 1.0  # A node must exit to be started again. Its log has the reason too.
+    streams.reader_wait_s = 1.0  # A full stderr must not keep a failed node from exiting; its log has the error too.
     if supervised is not None:
         die_with_parent(supervised)  # First, because the supervisor may be killed during the start.
         os.environ.pop("NOTIFY_SOCKET", None)  # The service is the supervisor, and that goes on when a node stops.
@@ -51,11 +51,11 @@ def run(
     if node is not None or settings.discovery.dns is None:
         node = listed_node(settings, config_file, node)
         settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
-    is_given = "LOGURU_AUTOINIT" in os.environ
+    had_loguru_variable = "LOGURU_AUTOINIT" in os.environ
     os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
     from zraft.node import server  # noqa: PLC0415 - only now, after the checks and that variable
 
-    if not is_given:
+    if not had_loguru_variable:
         del os.environ["LOGURU_AUTOINIT"]  # A job that inherited it would lose its own log.
     directory = None
     if node is None:
@@ -65,7 +65,7 @@ def run(
         node = directory.identity.node
     # A supervisor logs the warnings once for all of its nodes.
     process = server.node_process(settings, node, quiet=quiet, log_file=log_file, warns=supervised is None)
-    with _telling_supervisor(supervised is not None), process:
+    with _exit_codes_for_supervisor(supervised is not None), process:
         settings = with_usable_sockets(settings, node) if supervised is None else settings
         report = Report(
             settings.path, settings_of(settings, node), supervised is not None, path_checksum=saved_checksum(settings)
@@ -87,7 +87,7 @@ def run(
 
 
 @contextmanager
-def _telling_supervisor(is_supervised: bool) -> Iterator[None]:
+def _exit_codes_for_supervisor(is_supervised: bool) -> Iterator[None]:
     """Give an error the exit code by which a supervisor knows whether to start the node again."""
     try:
         yield

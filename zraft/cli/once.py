@@ -20,7 +20,7 @@ app = typer.Typer(add_completion=False)
 
 
 def _is_running(client: Client, name: str) -> bool:
-    """Return whether the lock is held for this work, and not by another kind of holder or by a plain key."""
+    """Return whether the lock is held for this work, and not by another kind of lock holder or by a plain key."""
     return any(each.holds and each.kind == ONCE for each in client.locks(os.fsencode(name)))
 
 
@@ -63,7 +63,7 @@ def once(
             return
         with released(work.lock) as held:
             has_acquired = guard.wait(name, held, 0.0 if nonblock else wait)
-            # In this order, since a holder records its success before it leaves.
+            # In this order, since a lock holder records its success before it leaves.
             if (nonblock and not has_acquired and _is_running(guard.client, name)) or work.is_done():
                 return
             if not has_acquired:

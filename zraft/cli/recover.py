@@ -69,10 +69,12 @@ def recover(config: Config, *, node: NodeId | None, typed: str | None, dry_run: 
 
 
 def _ask_others(config: Config, survivors: list[Survivor]) -> list[str]:
+    """Ask the other members, and raise if the cluster still serves; return warnings."""
     return refuse_if_served(config, recovery.known_hosts(config, survivors))
 
 
 def _finish(config: Config, nodes: list[NodeId], *, dry_run: bool) -> None:
+    """Complete a recovery that was interrupted at its last step."""
     names = ", ".join(nodes)
     if dry_run:
         print(f"the recovery of {names} was interrupted at its last step; without --dry-run this command finishes it")
@@ -129,10 +131,10 @@ def _start_command(config: Config) -> str:
 
     A plain ``cluster up`` might create a new cluster.
     """
-    _, *of_directory = lock_files(config)
-    if any(map(Path.exists, of_directory)):
-        is_default = of_directory[0].parent == run_directory().resolve()
-        return "zraft cluster up" + ("" if is_default else f" --dir {shlex.quote(str(of_directory[0].parent))}")
+    _, *run_directory_locks = lock_files(config)
+    if any(map(Path.exists, run_directory_locks)):
+        is_default = run_directory_locks[0].parent == run_directory().resolve()
+        return "zraft cluster up" + ("" if is_default else f" --dir {shlex.quote(str(run_directory_locks[0].parent))}")
     return f"zraft {'cluster up' if _was_supervised(config) else 'node run'} --config {shlex.quote(config.path)}"
 
 

@@ -92,7 +92,7 @@ def add(file: File = None, config_file: ConfigFile = None) -> None:
         )
     new = new_pair()
     write_secret(path, (*pairs, new), new)
-    print(f"{path}: added secret {fingerprint(new.public)}; {_round()}")
+    print(f"{path}: added secret {fingerprint(new.public)}; {_rollout_advice()}")
     print(
         f'then, for the files of clients: zraft secret update-clients FILE... --keys "{pairs[0].public} {new.public}"'
     )
@@ -135,7 +135,7 @@ def switch(file: File = None, force: Force = False, config_file: ConfigFile = No
     if not force and new != pairs[0]:
         _check_nodes(config_file, f"accept {shown}", lambda own: shown in own)
     write_secret(path, (new, *(pair for pair in pairs if pair != new)), new)
-    print(f"{path}: secret {shown} comes first now; {_round()}")
+    print(f"{path}: secret {shown} comes first now; {_rollout_advice()}")
 
 
 @app.command()
@@ -156,7 +156,7 @@ def drop(file: File = None, force: Force = False, config_file: ConfigFile = None
     if not force:
         _check_nodes(config_file, f"listen with {kept}", lambda own: own[0] == kept)
     write_secret(path, (first,))
-    print(f"{path}: dropped {' and '.join(fingerprint(pair.public) for pair in old)}, kept {kept}; {_round()}")
+    print(f"{path}: dropped {' and '.join(fingerprint(pair.public) for pair in old)}, kept {kept}; {_rollout_advice()}")
     print("then run zraft secret update-clients FILE... again, and revoke the keys and tokens that you do not know")
 
 
@@ -176,7 +176,8 @@ def _path(file: Path | None, config_file: Path | None) -> Path:
 def _check_nodes(config_file: Path | None, what: str, is_done: Callable[[list[str]], bool]) -> None:
     """Raise unless all members answer, and have the secrets of the previous step of the rotation.
 
-    Otherwise this step would split the cluster.
+    Otherwise this step would split the cluster. `is_done` tests the fingerprints of one node's secrets, and `what`
+    describes that test for the error message.
     """
     try:
         _, answers = ask_all(find_config(config_file))
@@ -194,7 +195,7 @@ def _check_nodes(config_file: Path | None, what: str, is_done: Callable[[list[st
         raise ConfigError(f"not all nodes {what} yet; copy the secret file to {', '.join(behind)}, and restart each")
 
 
-def _round() -> str:
+def _rollout_advice() -> str:
     """Return what to do after a step. Replicas usually share their file."""
     if os.environ.get("ZRAFT_DISCOVERY_DNS"):
         return "restart one replica after the other; one that does not share this file needs a copy first"

@@ -145,18 +145,18 @@ def unit(
 
 
 def _environment_notes(config: Config) -> list[str]:
-    """Return which variables the scripts will lack under systemd."""
-    heirs = [f"hooks.{event}" for event, script in scripts_of(config.hooks).items() if script.inherit_env]
+    """Return notes on the variables that the job and its hooks will lack under systemd."""
+    inheriting_hooks = [f"hooks.{event}" for event, script in scripts_of(config.hooks).items() if script.inherit_env]
     try:
-        if heirs and JobRecord.of(config).path is not None:
+        if inheriting_hooks and JobRecord.of(config).path is not None:
             return [*filter(None, [lost_variables_warning(config, _unit_variables(), "a start by systemd")])]
     except ValueError as error:
         return [f"cannot tell which variables the job will lack: {error}"]
     unrecorded = (
-        f"{', '.join(heirs)}: inherit_env passes on the environment of systemd, not that of this shell;"
+        f"{', '.join(inheriting_hooks)}: inherit_env passes on the environment of systemd, not that of this shell;"
         " put the job's variables, and its PATH, into an env_file"
     )
-    return [unrecorded] if heirs else []
+    return [unrecorded] if inheriting_hooks else []
 
 
 def _unit_variables() -> dict[str, str]:
@@ -197,10 +197,13 @@ def gateway_unit_text(
         print_note(f"clients are told {url}, and this gateway has {'TLS' if has_tls else 'no --cert'}; change one")
     words = ["gateway", *([] if node is None else ["--node", node]), *chain.from_iterable(options.items())]
     reload = _RELOAD if has_tls or "--users" in options else ""
-    return _GATEWAY_UNIT.format(reload=reload, **_fields(config, node, words + ["--insecure"] * insecure, name))
+    if insecure:
+        words.append("--insecure")
+    return _GATEWAY_UNIT.format(reload=reload, **_fields(config, node, words, name))
 
 
 def _file(option: str, path: Path) -> str:
+    """Return the absolute path that an option names; raise `ConfigError` unless it is a regular file."""
     if is_special(path) or not path.exists():
         raise ConfigError(f"{option} {path}: there is no such regular file; a service reads it at each start")
     return str(path.absolute())
@@ -236,13 +239,14 @@ def _owner(*paths: str | None) -> str:
 
 
 def _program(path: str) -> str:
+    """Return the program of ``ExecStart=``, quoted; raise `ConfigError` if systemd would refuse its path."""
     if any(each in path for each in "\"'\\"):
         raise ConfigError(f"{path}: systemd starts no program with quotes or backslashes in its path; move it")
     return _quoted(path)
 
 
 def _quoted(word: str) -> str:
-    """Return one word of a command line or of ``Environment=``."""
+    """Return one word of a command line or of ``Environment=``, escaped and quoted for systemd."""
     escaped = "".join(
         each if each.isprintable() and each not in '"\\' else "".join(f"\\x{byte:02x}" for byte in os.fsencode(each))
         for each in word.replace("%", "%%")

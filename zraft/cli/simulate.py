@@ -92,10 +92,10 @@ def simulate(
         raise ConfigError("--replay runs one seed and --seeds many; give one of them")
     if record is not None and replay is None:
         raise ConfigError("--record: records one run; name its seed: --replay SEED --record FILE")
-    own = create_machines(machine).get(USER_MACHINE)
-    chosen = Recipe(0, nodes, _kinds(faults), clients, events, machine)
+    user_machine = create_machines(machine).get(USER_MACHINE)
+    template = Recipe(0, nodes, _kinds(faults), clients, events, machine)
     numbers = range(replay, replay + 1) if replay is not None else _seeds(seeds or SEEDS)
-    recipes = (msgspec.structs.replace(chosen, seed=seed) for seed in numbers)
+    recipes = (msgspec.structs.replace(template, seed=seed) for seed in numbers)
     began = time.monotonic()
     processes = min(jobs or os.cpu_count() or 1, len(numbers))
     if record is not None:
@@ -110,16 +110,16 @@ def simulate(
         except KeyboardInterrupt:
             cut_short = True
         took_s = time.monotonic() - began
-        small = (
+        shrunk = (
             _smaller(summary.failures[0]) if summary.failures and shrink and replay is None and not cut_short else None
         )
-        untested = "" if own is None or cut_short else _untested(own, summary)
+        untested = "" if user_machine is None or cut_short else _untested(user_machine, summary)
         if as_json:
-            counts = None if own is None else _commands_as_data(summary.machine, untested)
-            print(json.dumps(_as_data(summary, took_s, small) | {"machine": counts}))
+            counts = None if user_machine is None else _commands_as_data(summary.machine, untested)
+            print(json.dumps(_as_data(summary, took_s, shrunk) | {"machine": counts}))
         else:
-            _print(summary, took_s, small)
-            if own is not None:
+            _print(summary, took_s, shrunk)
+            if user_machine is not None:
                 _print_commands(machine, summary.machine, untested)
     if summary.failures or untested:
         raise typer.Exit(1)
@@ -135,6 +135,7 @@ def _recorded(path: Path, recipe: Recipe) -> Finished:
 
 
 def _kinds(faults: str | None) -> tuple[str, ...] | None:
+    """Return the kinds of faults that ``--faults`` names; None without that option."""
     if faults is None:
         return None
     kinds = () if faults == NO_FAULTS else tuple(kind.strip() for kind in faults.split(","))
@@ -156,7 +157,7 @@ def _seeds(text: str) -> range:
 def _run(finished: Iterable[Finished], count: int, summary: Summary, *, as_json: bool) -> None:
     """Add each finished run to the summary, and print failures at once.
 
-    The first mistake in a user's machine ends all.
+    Stop at the first failure that the user's state machine has caused.
     """
     shows = sys.stderr.isatty() and not as_json
     bar: Any = typer.progressbar(length=count, label="simulating", file=sys.stderr) if shows else nullcontext()
@@ -173,6 +174,7 @@ def _run(finished: Iterable[Finished], count: int, summary: Summary, *, as_json:
 
 
 def _smaller(failure: Finished) -> Recipe | None:
+    """Return a smaller run that also fails, as far as one is found within `SHRINK_S`."""
     recipe, report = failure
     if report.blames_machine:
         return None  # Its command is named already.
@@ -241,4 +243,5 @@ def _print_commands(path: str, counts: CommandCounts, untested: str) -> None:
 
 
 def _in_order(checked: Counter[str]) -> dict[str, int]:
+    """Return the number of checks of each invariant that was checked, in the order of `INVARIANTS`."""
     return {id: checked[id] for id in INVARIANTS if checked[id]}

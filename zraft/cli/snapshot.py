@@ -101,8 +101,14 @@ def save(
         print(f"zraft: note: {file} is not compressed; for that: zraft snapshot save - | gzip > FILE", file=sys.stderr)
     size = last.offset + len(last.data)
     if as_json:
-        told = {"file": str(file), "node": last.node, "index": last.last.index, "term": last.last.term, "bytes": size}
-        print(json.dumps(told), file=report)
+        keys = {
+            "file": str(file),
+            "node": last.node,
+            "index": last.last.index,
+            "term": last.last.term,
+            "bytes": size,
+        }
+        print(json.dumps(keys), file=report)
     else:
         print(
             f"saved the state up to entry {last.last.index} of term {last.last.term} from {last.node}: {size:,} bytes",
@@ -120,11 +126,9 @@ def inspect(file: SavedFile, as_json: AsJson = False) -> None:
     Exit code 5: the file is damaged.
     """
     with opened(named_files.path_of(file)) as saved:
-        cluster_id, snapshot, found = (
-            saved.cluster_id,
-            saved.snapshot,
-            contents(saved.pieces(), {kv.MACHINE: count_keys}),
-        )
+        cluster_id = saved.cluster_id
+        snapshot = saved.snapshot
+        found = contents(saved.pieces(), {kv.MACHINE: count_keys})
     if as_json:
         print(ascii_json(msgspec.json.format(msgspec.json.encode(_as_keys(cluster_id, snapshot, found)), indent=2)))
         return
@@ -138,7 +142,8 @@ def inspect(file: SavedFile, as_json: AsJson = False) -> None:
     print(f"sessions  {found.sessions:,}")
     for name, size in found.machines.items():
         count = found.counts.get(name)
-        keys = "" if count is None else f", {count:,} key{'s' * (count != 1)}"
+        noun = "key" if count == 1 else "keys"
+        keys = "" if count is None else f", {count:,} {noun}"
         print(f"machine   {name}: {size:,} bytes{keys}")
     print(f"sha256    {snapshot.sha256.hex()}, of {snapshot.size:,} bytes, verified")
 
@@ -203,7 +208,7 @@ def restore(
             if (directory / MEMBERS).exists() and (directory / FILE).exists():
                 _ask_members(load_config(directory / FILE))
             config = stack.enter_context(
-                new_run_directory(directory, nodes, _with_those_here(Choice.of(machines), saved.pieces()))
+                new_run_directory(directory, nodes, _with_local_machines(Choice.of(machines), saved.pieces()))
             )
             place = Path(config.storage.directory)
             start = f"zraft cluster up --dir {directory}"
@@ -222,8 +227,9 @@ def restore(
     if as_json:
         _print_restored(config, snapshot, place)
         return
+    noun = "nodes" if len(config.nodes) > 1 else "node"
     print(
-        f"restored cluster {config.cluster_id:016x} with {len(config.nodes)} node{'s' * (len(config.nodes) > 1)} from"
+        f"restored cluster {config.cluster_id:016x} with {len(config.nodes)} {noun} from"
         f" entry {saved.snapshot.last.index} of cluster {saved.cluster_id:016x};"
         f" it continues after entry {snapshot.last.index} in term {snapshot.last.term + 1}"
     )
@@ -235,7 +241,7 @@ def restore(
 
 
 def _ask_members(config: Config, place: Path | None = None) -> None:
-    """Refuse to replace the data of a member whose cluster serves. Another `place` for the data is no such case."""
+    """Refuse to replace the data of a member whose cluster still serves. Data may go to any other `place`."""
     if place is not None and place.resolve() != Path(config.storage.directory).resolve():
         return
     for warning in refuse_restore_if_served(config):
@@ -243,18 +249,24 @@ def _ask_members(config: Config, place: Path | None = None) -> None:
 
 
 def _sender(config: Config, *, is_stale: bool) -> str | None:
-    """Return the node whose state to save if none is named; None for the leader."""
+    """Return the node whose state to save if none is named; None for the leader.
+
+    With `is_stale`, that is the node with the highest commit index, preferably on this host. Otherwise a node of this
+    host is chosen only if it stays out of its cluster, or is in a split brain.
+    """
     here = [node.id for node in config.nodes if os.path.isdir(config.data_directory(node.id))]
     if is_stale:
         answers = ask_all(config)[1]
-        able = main_side(answers.get(node) for node in here) or main_side(answers.values())
-        if not able:
+        candidates = main_side(answers.get(node) for node in here) or main_side(answers.values())
+        if not candidates:
             raise unanswered(config)
     else:
-        marked = [node for node in here if os.path.exists(config.data_directory(node) / generation_file.NAME)]
-        own = main_side(ask_statuses(config, marked).values()) if marked else []
-        able = own if all(each.stays_out or each.rivals for each in own) else []
-    return max(able, key=lambda each: (not each.stays_out, each.commit_index)).node if able else None
+        with_generation_file = [
+            node for node in here if os.path.exists(config.data_directory(node) / generation_file.NAME)
+        ]
+        own = main_side(ask_statuses(config, with_generation_file).values()) if with_generation_file else []
+        candidates = own if all(each.stays_out or each.rivals for each in own) else []
+    return max(candidates, key=lambda each: (not each.stays_out, each.commit_index)).node if candidates else None
 
 
 def _refuse_unnamed(file: Path, config: Config, pieces: Iterator[bytes]) -> None:
@@ -267,8 +279,8 @@ def _refuse_unnamed(file: Path, config: Config, pieces: Iterator[bytes]) -> None
             )
 
 
-def _with_those_here(choice: Choice, pieces: Iterator[bytes]) -> Choice:
-    """Return `choice` with the machines of the cluster here that the pieces of a snapshot have."""
+def _with_local_machines(choice: Choice, pieces: Iterator[bytes]) -> Choice:
+    """Return `choice`, extended by those machines of the cluster here whose state is in the snapshot's `pieces`."""
     here = config_here()
     if here is None or not here.machines:
         return choice
@@ -289,13 +301,17 @@ def _print_restored(config: Config, snapshot: Snapshot, place: Path) -> None:
 
 
 def _send(path: Path, cluster_id: int, fetch: _Fetch) -> BackupPiece:
-    """Write a backup to a stream once it is complete, since a lost one starts again; return its last piece."""
+    """Write a backup to a stream; return its last piece.
+
+    It goes to a temporary file first, because an interrupted transfer starts again, and a stream cannot be rewound.
+    """
     with named_files.open_stream(path) as stream, ExitStack() as stack:
         if stream.isatty():
             raise ConfigError(f"{named_files.output_name(path)}: is a terminal; name a file, or use a pipe")
         with temporary_file() as file:
             last = fetch(partial(write_pieces, file, cluster_id))
-            whole = stack.enter_context(open(os.dup(file.fileno()), "rb"))  # A full stream is no full TMPDIR.
+            # The copy is made outside this block, so that an error of the stream is not blamed on TMPDIR.
+            whole = stack.enter_context(open(os.dup(file.fileno()), "rb"))
         whole.seek(0)
         shutil.copyfileobj(whole, stream)
         stream.sync()
@@ -303,6 +319,7 @@ def _send(path: Path, cluster_id: int, fetch: _Fetch) -> BackupPiece:
 
 
 def _place(file: Path) -> tuple[FileSystem, str]:
+    """Return the directory and the name of the file to write; raise `ConfigError` if there can be no such file."""
     if file.is_dir():
         raise ConfigError(f"{file}: is a directory; name a file")
     if not file.parent.is_dir():

@@ -65,6 +65,7 @@ _KEYS = (
         "unrecorded",
     ),
 )
+"""The fields of a node's `Status` that ``--json`` prints."""
 
 
 class _StatusCommand(JobCommand):
@@ -126,14 +127,14 @@ def status(
     node = _named_node(node, command)
     if log is not None and node is None:
         raise ConfigError("--log: name the node whose log to show: zraft status NODE --log N")
-    written = find_config(config_file)
-    config = written
+    file_config = find_config(config_file)
+    config = file_config
     node = node and resolve_role(config, node)
-    count = 0 if node is None else _LOG_DEFAULT if log is None and not json else log or 0
+    count = _entry_count(node, log, as_json=json)
     verdict = None
     if node is None or check or strict or node not in (each.id for each in config.nodes):
         config, answers = ask_patiently(config, count, timeout)
-        _note_unlisted(written, answers)
+        _note_unlisted(file_config, answers)
         verdict = judge(answers, processes_behind(config, answers)) if node is None or check or strict else None
         all_answers = answers
         answers = {name: answers[name] for name in chosen(config, [] if node is None else [node])}
@@ -141,7 +142,7 @@ def status(
         answers = ask_statuses(config, [node], count, settings=True, timeout_s=timeout)
         needs_standbys = json and _has_power_off(answers[node])
         all_answers = ask_all(config)[1] if needs_standbys else answers
-    splitbrain.forget()
+    splitbrain.forget()  # The output reports a split brain itself, so no warning follows it.
     answers = drift.with_warnings(config, answers)
     if json:
         print(as_json(config, answers, with_log=log is not None, verdict=verdict, all_answers=all_answers))
@@ -159,7 +160,7 @@ def status(
 
 
 def print_cluster(config: Config, answers: Answers, verdict: Verdict, *, wide: bool) -> None:
-    """Print the verdict and the table. On a terminal, the sentences are wrapped at words."""
+    """Print the `verdict` on the cluster's health, and the table. On a terminal, sentences are wrapped at words."""
     colour = wants_colour(sys.stdout.fileno(), os.environ)
     for line in verdict.lines():
         print_wrapped(one_line(line))
@@ -171,9 +172,19 @@ def print_cluster(config: Config, answers: Answers, verdict: Verdict, *, wide: b
 
 
 def _note_unlisted(written: Config, answers: Answers) -> None:
+    """Print a note on members of the cluster that the configuration file does not list."""
     if unlisted_members.find(written, answers):
         for note in unlisted_members.notes(written, answers, ask_supervisor(written)):
             print_note(note)
+
+
+def _entry_count(node: str | None, log: int | None, *, as_json: bool) -> int:
+    """Return how many log entries to ask for. `log` is the value of ``--log``."""
+    if node is None:
+        return 0
+    if log is None and not as_json:
+        return _LOG_DEFAULT
+    return log or 0
 
 
 def _has_power_off(status: Status | None) -> bool:
@@ -226,7 +237,8 @@ def as_json(
         shown["stays_out"] = answer and bool(answer.stays_out)
         shown["warnings"] = answer and warnings_of(answer, answers)
         condition = conditions.get(name)
-        shown["priority"], shown["drained"] = condition and condition.priority, condition and condition.is_drained
+        shown["priority"] = condition and condition.priority
+        shown["drained"] = condition and condition.is_drained
         shown["fitness"] = condition and rank_word(rank_of(condition))
         shown["fitness_reason"] = condition and why_not_fit(condition)
         loss = predicted_host_loss(answer, all_answers or answers)

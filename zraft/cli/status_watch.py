@@ -1,4 +1,7 @@
-"""``zraft status --watch``: looks at the cluster again and again, and tells what `Notices` picks."""
+"""``zraft status --watch``: polls the cluster, and reports the changes of its health.
+
+Each poll gives a `Sight`, a summary of the cluster at that moment. `Notices` decides which of them deserve a message.
+"""
 
 import json
 import sys
@@ -30,7 +33,7 @@ COMMAND_LIMIT_MS = 20_000
 
 
 def watch(config_file: Path | None, command: Sequence[str], timeout_s: float, *, as_json: bool) -> int:
-    """Follow the verdict until SIGINT, SIGTERM or SIGHUP; return the exit code."""
+    """Report changes of the cluster's health until SIGINT, SIGTERM or SIGHUP; return the exit code."""
     runner = CommandRunner(command, zmq.Poller(), _warn, COMMAND_LIMIT_MS)
     cluster = WatchedCluster(config_file, timeout_s)
     notices = Notices()
@@ -60,14 +63,17 @@ class WatchedCluster:
         self._config_file = config_file
         self._timeout_s = timeout_s
         self._written: Config | None = None
-        """As the file had it."""
+        """The configuration as it was last read from the file."""
         self._config: Config | None = None
-        """With the members that the nodes have named since."""
+        """The same configuration, with the members that the nodes have reported since."""
         self._last: Sight | None = None
         self._stop: StopView | None = None
 
     def look(self) -> Sight:
-        """Return how the cluster is. A wrong configuration or key is an error at first, and later a thing to report."""
+        """Poll the cluster once.
+
+        A wrong configuration or key raises at the first poll. Later, it is reported like a cluster that is unreachable.
+        """
         try:
             if self._last is None or self._last.stage is Stage.GONE:
                 self._reload()
@@ -105,6 +111,7 @@ class WatchedCluster:
 
 
 def _out_of_reach(why: str) -> Sight:
+    """Return the result of a poll that has reached no node."""
     return Sight(Verdict(Level.NO_LEADER, "No node answers.", (why,)), Stage.GONE)
 
 

@@ -1,4 +1,4 @@
-"""What the supervisor on this host says of the processes of the nodes."""
+"""Asks the supervisor on this host for the state of each node's process."""
 
 import os
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""Gathers what a verdict needs, for ``zraft status`` and its watch."""
+"""Gathers the statuses from which ``zraft status`` and its watch judge the health of the cluster."""
 
 from zraft.cli.common.status_text import Answers
 from zraft.cli.supervised import processes as ask_supervisor
@@ -10,7 +10,11 @@ from zraft.wire.requests import Status
 
 
 def ask_patiently(config: Config, log: int, timeout_s: float) -> tuple[Config, dict[str, Status | None]]:
-    """Ask all nodes, and the silent ones again, unless the supervisor knows that they do not run."""
+    """Ask all nodes for their status with `log` entries; return it with the configuration of all known members.
+
+    A node that misses the short first timeout gets the rest of `timeout_s`, unless the supervisor knows that it does
+    not run.
+    """
     config, answers = ask_all(config, log, settings=True, timeout_s=min(timeout_s, TIMEOUT_S))
     if all(answers.values()) or timeout_s <= TIMEOUT_S:
         return config, answers
@@ -31,5 +35,5 @@ def ask_patiently(config: Config, log: int, timeout_s: float) -> tuple[Config, d
 
 
 def processes_behind(config: Config, answers: Answers) -> Processes:
-    """Return what the supervisor says of the nodes. It is asked only if one of them does not answer."""
+    """Return the supervisor's state of each node's process. It is asked only if some node is unreachable."""
     return {} if all(answers.values()) else ask_supervisor(config)

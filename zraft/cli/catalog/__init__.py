@@ -1,4 +1,8 @@
-"""``zraft catalog``: brokers, topics, partitions and producers; one module for each."""
+"""``zraft catalog``: the commands of the demo catalog.
+
+`broker`, `topic`, `partition` and `producer` have the commands for one kind of record each. `records` has the options
+and the output that they share. The two commands here cover the whole catalog.
+"""
 
 import json
 from typing import Annotated

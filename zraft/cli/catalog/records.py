@@ -1,6 +1,7 @@
 """What the ``zraft catalog`` commands share: options that name a record, and the output of records as table or JSON.
 
-A record is named by its words, ``partition get orders 0``, or by options with the names of its fields.
+The user names a record either by positional arguments (*words*), as in ``partition get orders 0``, or by options with
+the names of its fields.
 """
 
 import json
@@ -100,12 +101,12 @@ def print_registered(record: Record, given: Mapping[str, object], *, as_json: bo
     `given` has the fields of the command line, with None for those that were left out.
     """
     fields = plain(record)
-    others = [name for name, value in given.items() if value is not None and fields[name] != value]
-    if others:
+    differing = [name for name, value in given.items() if value is not None and fields[name] != value]
+    if differing:
         noun = type(record).__name__.lower()
-        them = "it" if len(others) == 1 else "them"
+        them = "it" if len(differing) == 1 else "them"
         print(
-            f"zraft: note: this {noun} was registered before, and its {', '.join(others)} did not change; "
+            f"zraft: note: this {noun} was registered before, and its {', '.join(differing)} did not change; "
             f"zraft catalog {noun} change changes {them}",
             file=sys.stderr,
         )
@@ -156,6 +157,7 @@ def _header(field: str) -> str:
 
 
 def _cell(field: str, value: object, names: Names) -> str:
+    """Return a field's value for a table. A nested record becomes ``name=value`` pairs, and a uuid its name."""
     if isinstance(value, Record):
         cells = ((name, _cell(name, getattr(value, name), names)) for name in value.__struct_fields__)
         return " ".join(f"{_header(name).lower()}={text}" for name, text in cells if name != "uuid")

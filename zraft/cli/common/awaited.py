@@ -1,4 +1,4 @@
-"""For commands that run on and on: waits until a cluster that is found by a name is there."""
+"""Lets a long-running command, such as a gateway or a watch, start before its cluster or its key file exists."""
 
 import sys
 import time
@@ -14,7 +14,7 @@ _CHECK_EVERY_S = 0.2
 
 
 def say_waiting(reason: str) -> None:
-    """Print for what a command waits."""
+    """Print a note on what the command is waiting for."""
     print(f"zraft: note: waiting: {reason}", file=sys.stderr, flush=True)
 
 
@@ -40,7 +40,11 @@ def _is_written(path: Path) -> bool:
 
 
 def awaited(config: Config, say: Callable[[str], None] = say_waiting) -> Config | None:
-    """Return the configuration with the id and the members of the cluster; None if a signal ends the command first."""
+    """Wait until DNS discovery has found the cluster; return the configuration with its id and members.
+
+    Return None if a signal ends the command first. A configuration that lists its nodes is returned at once. `say` gets
+    each new reason for the wait.
+    """
     if config.discovery.dns is None:
         return config
     from zraft.discovery.finding import located  # noqa: PLC0415 - most clusters list their nodes
@@ -48,7 +52,7 @@ def awaited(config: Config, say: Callable[[str], None] = say_waiting) -> Config 
 
     resolver = resolver_of(config)
     lookup = None
-    said = ""
+    last_reason = ""
     with MonitorSignals() as signals:
         while not signals.ended:
             lookup = resolver.wait(lookup, _CHECK_EVERY_S)
@@ -58,9 +62,9 @@ def awaited(config: Config, say: Callable[[str], None] = say_waiting) -> Config 
             except ClusterReplaced:
                 raise
             except Unavailable as error:
-                if str(error) != said:
+                if str(error) != last_reason:
                     say(str(error))
-                said = str(error)
+                last_reason = str(error)
             finally:
                 signals.take()
     return None

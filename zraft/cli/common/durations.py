@@ -18,7 +18,7 @@ def seconds(*, least: float | None = None, most: float | None = None) -> Callabl
 
 
 def whole_seconds(*, least: int | None = None, most: int | None = None) -> Callable[[str], int]:
-    """Return the same for a time that the cluster keeps in whole seconds. A fraction is refused, not rounded."""
+    """Return a parser like `seconds`, but for whole seconds. A fraction is refused, not rounded."""
 
     def parse(text: str) -> int:
         value = _parse(text, least, most)

@@ -159,6 +159,7 @@ def _hook_details(run: HookEvent) -> Iterator[str]:
 
 
 def _failed_check(body: HookEvent | TransferEvent) -> str:
+    """Return the end of a line about a failed health check; empty if none has failed."""
     if not body.check_failure:
         return ""
     output = f": {body.check_output}" if body.check_output else ""
@@ -211,5 +212,5 @@ def _fault(cut: FaultEvent) -> str:
 
 
 def _named(groups: dict[str, tuple[NodeId, ...]]) -> list[str]:
-    """Return each group that has nodes, as its name and theirs."""
+    """Return the label and the nodes of each group that is not empty."""
     return [f"{name} {' '.join(nodes)}" for name, nodes in groups.items() if nodes]

@@ -1,4 +1,8 @@
-"""The tables of past leaders, elections and runs: a line for each row in a pipe, and fitted to a terminal."""
+"""The tables of past leaders, elections and runs.
+
+In a pipe, each row is one line of any length. On a terminal, the table is fitted to the width: the date moves into a
+heading above its rows, and a cell that is too long moves to a line below its row.
+"""
 
 import os
 import shutil
@@ -24,16 +28,18 @@ class Columns(NamedTuple):
 
     headers: tuple[str, ...]
     times: tuple[str, ...]
-    """Columns with a time from `zraft.text.iso`, or a dash."""
+    """The headers of the columns that hold a time from `zraft.text.iso`, or a dash."""
     steady: tuple[str, ...] = ()
-    """Columns that seldom change. A terminal shows them beside the date."""
+    """The headers of the columns that seldom change. A terminal shows them in the heading, beside the date."""
 
 
 class _Row(NamedTuple):
+    """A row on a terminal, split into its heading and its remaining cells."""
+
     heading: str
     """The date and the steady columns."""
     cells: dict[str, str]
-    """By header."""
+    """The text of each cell, by the header of its column."""
     fixed: set[str]
     """Headers of the cells that never move below the row."""
     style: str
@@ -47,7 +53,7 @@ class _Row(NamedTuple):
         ]
 
     def line(self, longest: int) -> Line:
-        """Return the row without those cells."""
+        """Return the row with a placeholder for each cell that is `too_long`."""
         cells = self.cells | dict.fromkeys(self.too_long(longest), _BELOW)
         return Line(tuple(cells.values()), self.style)
 
@@ -65,10 +71,10 @@ def fitted(columns: Columns, lines: Sequence[Line], width: int, *, colour: bool 
     """Return the table for `width` columns: each date stands above its rows, and a long cell below its row."""
     headers = [header for header in columns.headers if header not in columns.steady]
     rows = [_row(columns, line) for line in lines]
-    sizes = range(len(_BELOW), CELL_MAX + 1)
-    fitting = bisect_right(sizes, width, key=lambda size: _width(headers, rows, size))
-    longest = sizes[max(fitting - 1, 0)]
-    table = grid(headers, [row.line(longest) for row in rows], colour=colour)
+    cell_limits = range(len(_BELOW), CELL_MAX + 1)
+    fitting_count = bisect_right(cell_limits, width, key=lambda size: _width(headers, rows, size))
+    cell_limit = cell_limits[max(fitting_count - 1, 0)]
+    table = grid(headers, [row.line(cell_limit) for row in rows], colour=colour)
     shown = table[:1]
     heading = ""
     for row, text in zip(rows, table[1:], strict=True):
@@ -76,7 +82,7 @@ def fitted(columns: Columns, lines: Sequence[Line], width: int, *, colour: bool 
             heading = row.heading
             shown += [paint(part, "past" if colour else "") for part in _wrapped(heading, width)]
         shown.append(text)
-        for header in row.too_long(longest):
+        for header in row.too_long(cell_limit):
             shown += [_INDENT + part for part in _wrapped(f"{header}: {row.cells[header]}", width - len(_INDENT))]
     return shown
 
@@ -95,6 +101,7 @@ def _row(columns: Columns, line: Line) -> _Row:
 
 
 def _width(headers: Sequence[str], rows: Sequence[_Row], longest: int) -> int:
+    """Return the width of the table if cells over `longest` columns move below their rows."""
     by_column = zip(headers, *(row.line(longest).cells for row in rows), strict=True)
     return sum(max(map(cell_len, cells)) + _GAP for cells in by_column) - _GAP
 

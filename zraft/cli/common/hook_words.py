@@ -28,6 +28,7 @@ _PURPOSES = {
     "leader_changed": "new leader",
     "candidate": "election",
 }
+"""Why a hook runs, by its event."""
 
 
 def end_text(run: HookRun | HookEvent) -> str:

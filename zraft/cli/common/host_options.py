@@ -55,7 +55,7 @@ StepTimeout = Annotated[
 
 
 def where(settings: Config, directory: Path | None) -> str:
-    """Return the words that a command needs at its end to find this node; empty if it needs none."""
+    """Return the ``--dir`` option that a suggested command needs to find this node; empty if it needs none."""
     named = directory or (Path(settings.path).parent if os.environ.get("ZRAFT_CONFIG") else None)
     return "" if named is None else f" --dir {shlex.quote(str(named))}"
 
@@ -67,7 +67,7 @@ def note_unsaved(settings: Config) -> None:
 
 
 def note_scripts(settings: Config, edit: JobEdit) -> None:
-    """Print the warnings about the variables, the file system and the scripts, as ``zraft cluster up`` does."""
+    """Print the warnings about variables, the file system, the job and its hooks, as ``zraft cluster up`` does."""
     unread = unread_variables(settings, edit.flags_with_lines, os.environ)
     for line in (*misspelt(os.environ), *mode_warnings(settings), *check_scripts(settings), *unread):
         print_note(line)
@@ -78,11 +78,12 @@ def note_scripts(settings: Config, edit: JobEdit) -> None:
 
 
 def start_lines(settings: Config) -> list[str]:
-    """Return what runs, and how long that pauses after the loss of its host."""
+    """Return the lines that say which job runs, and how long it pauses after the loss of its host."""
     return [*summary.start_lines(settings), *host_loss.start_lines(settings)]
 
 
 def _unsaved(settings: Config) -> list[str]:
+    """Return the environment variables that override the saved file."""
     found = differences(settings_of(settings), settings_of(load_file_alone(settings.path)))
     return sorted({given.origin for _, given, _ in found if given.beats_file and given.origin in os.environ})
 

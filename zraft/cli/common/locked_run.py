@@ -1,4 +1,8 @@
-"""Runs a command under a lock and a guard, for ``zraft lock`` and ``zraft once``."""
+"""Runs a command under a lock, for ``zraft lock`` and ``zraft once``.
+
+The command runs under a guard, a separate process that ends it before the lock can pass to another host. Each renewal
+of the lock's lease extends the guard's deadline.
+"""
 
 import logging
 import os
@@ -33,11 +37,13 @@ from zraft.system.signal_queue import SignalQueue
 from zraft.text import fit, one_line
 
 FAILED = 125
+"""The exit code if zraft itself has failed."""
 LOST = 124
+"""The exit code if the lock was lost, or was not free in time."""
 FORWARDED = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2}
 """Signals that the command gets."""
 QUIET_S = 2.0
-"""How long a command on a terminal waits for a lock before it names the holder."""
+"""How long a command on a terminal waits for a lock before it names the lock holder."""
 _HOST_SHOWN_MAX = 64
 Ttl = Annotated[
     float,
@@ -68,7 +74,7 @@ def say_not_free(lock: Lock) -> None:
 
 
 class Guard(NamedTuple):
-    """What runs a command under a lock."""
+    """A command with its started guard, and the client and signals that are needed to run it under a lock."""
 
     client: Client
     program: str
@@ -77,7 +83,7 @@ class Guard(NamedTuple):
     signals: SignalQueue
 
     def wait(self, name: str, lock: Lock, wait_s: float | None) -> bool:
-        """Return whether the lock of that name came in time."""
+        """Wait for the lock, for at most `wait_s`; return whether it was acquired."""
         return _wait(lock, wait_s, self.signals, partial(_waiting_text, self.client, os.fsencode(name)))
 
     def run(self, lock: Lock, leftovers: Leftovers) -> int:
@@ -87,16 +93,16 @@ class Guard(NamedTuple):
 
 @contextmanager
 def guarded(command: list[str], config: Config, ttl_s: float, grace_s: float) -> Iterator[Guard]:
-    """Give the guard of a command. An error of zraft within the block ends the program with `FAILED`."""
+    """Start the guard of a command, and yield it. A `ZraftError` within the block ends the program with `FAILED`."""
     times = checked_times(config, ttl_s, grace_s, ("--ttl", "--grace"))
     if shutil.which(command[0]) is None:
         raise typer.Exit(_not_runnable(command[0]))
-    warnings = logging.StreamHandler()  # Of a key that keeps the lock taken for ever, even with -n.
+    warnings = logging.StreamHandler()  # Reports a key that blocks the lock for ever, even with -n.
     warnings.setFormatter(logging.Formatter("zraft: %(message)s"))
     lock_log.addHandler(warnings)
-    family.become_subreaper()  # Should the guard be killed, what it leaves behind is found here.
+    family.become_subreaper()  # If the guard is killed, this process inherits its descendants.
     runner = Runner(command, grace_ms=times.grace_ms)  # Its guard starts now, so that the command can begin at once.
-    signals = SignalQueue(_awaited())  # Before the threads of the client begin.
+    signals = SignalQueue(_signals_to_await())  # Before the threads of the client begin.
     try:
         with closing(runner), Client(config) as client:
             yield Guard(client, command[0], runner, times, signals)
@@ -105,19 +111,20 @@ def guarded(command: list[str], config: Config, ttl_s: float, grace_s: float) ->
         raise typer.Exit(FAILED) from error
 
 
-def _awaited() -> set[signal.Signals]:
+def _signals_to_await() -> set[signal.Signals]:
     """Return the signals to wait for. One that is ignored, as SIGHUP under nohup, stays so."""
     return {signal.SIGCHLD, *(each for each in FORWARDED if signal.getsignal(each) is not signal.SIG_IGN)}
 
 
 def _not_runnable(program: str) -> int:
+    """Print why a program cannot be run; return the exit code that a shell would give."""
     exists = os.path.exists(program)
     say(f"{program}: {'cannot be run' if exists else 'no such command'}; correct the command")
     return NOT_RUNNABLE if exists else NOT_FOUND
 
 
 def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue, describe: Callable[[], str]) -> bool:
-    """Return whether the lock came in time. A thread waits for it, so that a signal can end this program meanwhile."""
+    """Return whether the lock was acquired in time. A thread waits for it, so that a signal can end this program."""
     given_up = threading.Event()
     main = threading.get_ident()
     with _notices(describe) as notices, ThreadPoolExecutor(1, "zraft-lock") as thread:
@@ -169,7 +176,7 @@ def _waiting_text(client: Client, name: bytes) -> str:
 
 
 def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:
-    """Return whether the lock came in time; join the queue again if the cluster was out of reach in the meantime."""
+    """Wait in the lock's queue; return whether the lock was acquired in time. Queue again after an outage."""
     until = inf if wait_s is None else time.monotonic() + wait_s
     while True:
         try:
@@ -194,7 +201,7 @@ def released(lock: Lock) -> Iterator[Lock]:
 
 
 def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, leftovers: Leftovers) -> Result:
-    """Run the command for as long as the lease is certain."""
+    """Run the command for as long as the lock's lease is certain to be valid."""
     assert lock.holder is not None, "the lock is held"
     lease = lock.holder.lease
 
@@ -217,6 +224,7 @@ def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, lef
 
 
 def _exit_code(program: str, result: Result) -> int:
+    """Print what has gone wrong with a run, if anything; return the exit code of this program."""
     if result.has_waited and result.how == "signal":
         say(f"the background processes of {program} were ended, so nothing is recorded")
     if result.how == "lost":

@@ -1,4 +1,4 @@
-"""Finds the sections of the manual that treat some words, for ``zraft help WORD``."""
+"""Finds the sections of the manual that cover some words, for ``zraft help WORD``."""
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 RESULTS_MAX = 5
 _MENTIONS_MAX = 3
-"""A section treats a word if it names it this often. More mentions would only favour long sections."""
+"""The most mentions of a word that count for a section's score. Counting more would only favour long sections."""
 _LAST_RESORTS = ("command-reference", "python-api", "changelog")
 """These pages name nearly everything, and explain little, so they come after the guides."""
 _HEADING = re.compile(r"#+ (.+)")
@@ -22,7 +22,7 @@ class Section(NamedTuple):
 
 
 class _Score(NamedTuple):
-    """How well a section fits. A field counts only if those above it are equal."""
+    """How well a section matches. Scores compare as tuples, so a field counts only if those above it are equal."""
 
     is_guide: bool
     words_in_heading: int

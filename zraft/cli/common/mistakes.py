@@ -1,4 +1,8 @@
-"""Mistakes in a command line, as one sentence that says what to type instead."""
+"""Turns a mistake in a command line into one sentence that says what to type instead.
+
+A `context` here is typer's context of the command or group that has refused the line. `arguments` are all words after
+``zraft``.
+"""
 
 import difflib
 import re
@@ -35,8 +39,8 @@ _SYNONYMS = {
     "write": ("put",),
 }
 """Verbs of other tools, with those of zraft for the same thing."""
-_QUESTIONS = {"health": "status", "top": "monitor", "watch": "monitor"}
-"""Commands of other tools that ask how the whole thing is."""
+_STATUS_SYNONYMS = {"health": "status", "top": "monitor", "watch": "monitor"}
+"""Commands with which other tools show the overall state, and the zraft command for each."""
 _OFTEN_LEFT_OUT = ("cluster", "kv")
 """Groups whose commands people also type without the name of the group, such as ``zraft start``."""
 _ALIKE_ABOVE = 0.8
@@ -51,7 +55,7 @@ _WORDINGS = (
     (r"\.0 is not in the range", " is not in the range"),
     (r"^Got unexpected extra arguments? ", "Got unexpected extra argument(s) "),
 )
-"""What the versions of typer say, and what zraft says for it."""
+"""Patterns for the messages of different versions of typer, each with the text that zraft prints instead."""
 
 
 def _unknown_command(context: Any, arguments: Sequence[str]) -> ConfigError:
@@ -60,26 +64,33 @@ def _unknown_command(context: Any, arguments: Sequence[str]) -> ConfigError:
     group = context.command
     word = [each for each in arguments if each != "--"][len(path.split()) - 1]
     known = group.list_commands(context)
-    inner = {name: group.get_command(context, name).list_commands(context) for name in _OFTEN_LEFT_OUT if name in known}
+    subcommands = {
+        name: group.get_command(context, name).list_commands(context) for name in _OFTEN_LEFT_OUT if name in known
+    }
     options = [name for each in group.get_params(context) for name in each.opts if name.startswith("--")]
-    meant = {name.removeprefix("--"): name for name in options} | {name: name for name in known}
-    found = _similar(word, list(meant), inner)
-    hint = f"; did you mean: {path} {meant.get(found, found)}" if found else ""
+    spellings = {name.removeprefix("--"): name for name in options} | {name: name for name in known}
+    found = _similar(word, list(spellings), subcommands)
+    hint = f"; did you mean: {path} {spellings.get(found, found)}" if found else ""
     return ConfigError(f"No such command {word!r}{hint}; see {path} --help")
 
 
 def _similar(word: str, known: Sequence[str], inner: Mapping[str, Sequence[str]]) -> str | None:
-    if _QUESTIONS.get(word) in known:
-        return _QUESTIONS[word]
+    """Return the command that the unknown `word` probably means; None if there is none.
+
+    `known` are the valid words at this place, and `inner` has the subcommands of the groups that are often left out. A
+    synonym is tried first, then a unique prefix, then a typo.
+    """
+    if _STATUS_SYNONYMS.get(word) in known:
+        return _STATUS_SYNONYMS[word]
     for verb in (word, *_SYNONYMS.get(word, ())):
         for group, commands in inner.items():
             if verb in commands:
                 return f"{group} {verb}"
         if verb in known:
             return verb
-    begun = [verb for verb in known if verb.startswith(word)]
-    if len(begun) == 1:
-        return begun[0]
+    completions = [verb for verb in known if verb.startswith(word)]
+    if len(completions) == 1:
+        return completions[0]
     # A typo in a command whose group is also missing is a long guess, so the first letter must be right.
     verbs = [verb for commands in inner.values() for verb in commands if verb[0] == word[:1]]
     close = _closest(word, [verb for verb in (*known, *verbs) if _is_typo(word, verb)])
@@ -109,11 +120,14 @@ def _is_typo(word: str, name: str) -> bool:
     """Return whether `word` is `name` with one letter missing, added, wrong or swapped, or else is very much alike."""
     if word == f"un{name}":  # The user wants the opposite.
         return False
-    same = len(common_prefix(word, name))
-    typed = word[same:]
-    right = name[same:]
-    is_slip = right in (typed[1:], typed[:2][::-1] + typed[2:]) or right[1:] in (typed, typed[1:])
-    return is_slip or difflib.SequenceMatcher(None, word, name).ratio() > _ALIKE_ABOVE
+    prefix_length = len(common_prefix(word, name))
+    word_rest = word[prefix_length:]
+    name_rest = name[prefix_length:]
+    is_one_letter_off = name_rest in (word_rest[1:], word_rest[:2][::-1] + word_rest[2:]) or name_rest[1:] in (
+        word_rest,
+        word_rest[1:],
+    )
+    return is_one_letter_off or difflib.SequenceMatcher(None, word, name).ratio() > _ALIKE_ABOVE
 
 
 def usage_error(error: Any, arguments: Sequence[str]) -> ConfigError:
@@ -130,8 +144,8 @@ def usage_error(error: Any, arguments: Sequence[str]) -> ConfigError:
         if not hint and (similar := _similar_option(option, error.possibilities or ())):
             hint = f"did you mean {similar}"
         text += f"; {hint}" if hint else ""
-    for said, meant in _WORDINGS:
-        text = re.sub(said, meant, text)
+    for pattern, replacement in _WORDINGS:
+        text = re.sub(pattern, replacement, text)
     if context is not None and (hint := _forgotten_dashes(context, arguments)):
         text += f"; {hint}"
     return ConfigError(f"{text}; see {where} --help")
@@ -234,4 +248,5 @@ def _is_complete(context: Any, words: list[str]) -> bool:
 
 
 def _typed(words: Iterable[str]) -> str:
+    """Return the whole command line with these words, quoted for a shell."""
     return f"zraft {shlex.join(words)}"

@@ -1,4 +1,9 @@
-"""The other clusters that a user may mean: that of a clone beside a run directory, and that of a parent directory."""
+"""Finds the other clusters that a user may mean, if no option or variable names one.
+
+A command uses the cluster of the run directory by default. But a *checkout* of zraft's repository has a second one,
+that of ``config/cluster.yaml``, which its Procfile starts. And the user may be in a subdirectory of the directory that
+has the cluster.
+"""
 
 import os
 import sys
@@ -14,7 +19,7 @@ from zraft.config.places import CHECKOUT, FILE, LOCK, run_directory
 from zraft.errors import ConfigError
 
 _SHIPPED_CHECKSUM = 0x91E0B0CC
-"""CRC-32 of the settings in the clone's file as it is shipped. In a clone, users edit the only copy."""
+"""CRC-32 of the settings in the checkout's file as it is shipped. There is no unedited copy to compare it with."""
 
 
 def is_named(*options: str | Path | None) -> bool:
@@ -23,19 +28,19 @@ def is_named(*options: str | Path | None) -> bool:
 
 
 def other_cluster(settings: Config) -> list[Config]:
-    """Return the configuration of the clone, unless it is missing, invalid, or that of `settings`."""
+    """Return the checkout's configuration in a list; empty if it is missing, invalid, or the file of `settings`."""
     if not (settings.path and CHECKOUT.exists()) or CHECKOUT.samefile(settings.path):
         return []
     return checkout_settings()
 
 
 def checkout_runs() -> bool:
-    """Return whether the cluster of the clone runs, as under the Procfile."""
+    """Return whether the checkout's cluster runs, as under the Procfile."""
     return CHECKOUT.exists() and any(map(_runs_here, checkout_settings()))
 
 
 def checkout_settings() -> list[Config]:
-    """Return the configuration of the clone, unless it is missing or invalid."""
+    """Return the checkout's configuration in a list; empty if it is missing or invalid."""
     try:
         return [config.load(CHECKOUT, on_unknown=lambda _: None)]
     except ConfigError:  # It may be the file of another program.
@@ -43,7 +48,7 @@ def checkout_settings() -> list[Config]:
 
 
 def note_which(settings: Config, *options: str | Path | None) -> None:
-    """Say which cluster a harmful command acts on, if `options` name none and that of the clone runs too."""
+    """Note which cluster a disruptive command acts on, if `options` name none and the checkout's cluster runs too."""
     if not is_named(*options) and any(map(_runs_here, other_cluster(settings))):
         print(
             f"zraft: note: two clusters run here; this command acts on that of {run_directory() / FILE};"
@@ -54,12 +59,12 @@ def note_which(settings: Config, *options: str | Path | None) -> None:
 
 
 def note_checkout(stopped: str | Path) -> None:
-    """Say that a command acts on the cluster of the clone, because that of the file `stopped` is not running."""
+    """Note that a command acts on the checkout's cluster, because that of the file `stopped` is not running."""
     print_note(f"the cluster of {stopped} is not running; using the cluster of {CHECKOUT} instead")
 
 
 def note_unread_checkout(file: Path) -> None:
-    """Say that a start reads `file`, if the user has edited the file of the clone."""
+    """Note that a start reads `file`, if the user has edited the checkout's file instead."""
     if os.path.isfile(CHECKOUT) and not CHECKOUT.samefile(file) and _is_checkout_edited():
         print_note(f"this cluster reads {file}, not {CHECKOUT}")
 

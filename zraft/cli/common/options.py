@@ -20,6 +20,7 @@ TWO_CLUSTERS = "--dir and --config name two clusters; give one of them"
 
 
 def _note_directory(context: typer.Context, directory: str | None) -> None:
+    """Keep the value of ``--dir`` for `_file_or_directory`."""
     context.meta["zraft.dir"] = directory
 
 
@@ -41,7 +42,10 @@ def _with_directory(
 
 @cache
 def directory_option() -> object:
-    """Return ``--dir``. Each command with a `ConfigFile` has it, as it has ``--help``: without a parameter for it."""
+    """Return the option ``--dir``, which is added to each command that has a `ConfigFile`.
+
+    As with ``--help``, the command's function has no parameter for it. Its value arrives as the configuration file.
+    """
     app = typer.Typer(add_completion=False)
     app.command()(_with_directory)
     return typer.main.get_command(app).params[0]
@@ -96,9 +100,10 @@ SINCE_HELP = "Not older: 2026-01-31T12:00Z (UTC unless it says so), 02:00, or 90
 
 
 def confirm_removal(warning: str, *, yes: bool) -> str:
-    """Ask on the terminal whether to remove members although `warning` is true; raise `ConfigError` if not.
+    """Ask on the terminal whether to remove members despite `warning`; raise `ConfigError` if the user declines.
 
-    Without a terminal, return the line to print once they are removed: scripts that remove members must go on working.
+    Without a terminal, return the warning to print after the removal, because shell scripts that remove members must
+    keep working. Otherwise return an empty text.
     """
     if yes:
         return ""

@@ -125,13 +125,14 @@ class Player:
         self._speed = speed
         self._skips_pauses = skips_pauses
         self._next = 0
-        """Place of the next event."""
+        """The index of the next event to deliver."""
         self._at_ms = arrivals[0].now_ms if arrivals else 0.0
         """The recorded time that has been reached at `_since`."""
         self._since = time.monotonic() * 1_000
+        """When `_at_ms` was set, in real milliseconds."""
         self._frozen = False
         self.is_outdated = False
-        """A recording stays as it is."""
+        """Always False: only a live cluster can be replaced by another one."""
 
     @property
     def label(self) -> str:
@@ -166,12 +167,12 @@ class Player:
         while not self.is_over and self._arrivals[self._next].now_ms <= now_ms:
             self._next += 1
         if first != self._next:
-            self._go_on_from(now_ms)
+            self._continue_from(now_ms)
         return list(self._arrivals[first : self._next])
 
     def freeze(self, *, frozen: bool) -> None:
         """Stop the time, or let it go on."""
-        self._go_on_from(self.now()[0])
+        self._continue_from(self.now()[0])
         self._frozen = frozen
 
     def step(self) -> list[Arrival]:
@@ -180,16 +181,18 @@ class Player:
             return []
         self._next += 1
         arrival = self._arrivals[self._next - 1]
-        self._go_on_from(arrival.now_ms)
+        self._continue_from(arrival.now_ms)
         return [arrival]
 
     def show_entries(self) -> None:
-        """Do nothing: a recording has what was recorded."""
+        """Do nothing: a recording has log entries only if they were recorded."""
 
     def want_logs(self, foci: Sequence[Index]) -> None:
-        """Do nothing: a recording has the logs of the times when their view was open."""
+        """Do nothing: a recording has the nodes' logs only for the times at which their view was open."""
 
-    def _go_on_from(self, at_ms: float) -> None:
-        self._at_ms, self._since = at_ms, time.monotonic() * 1_000
+    def _continue_from(self, at_ms: float) -> None:
+        """Set the recorded time to `at_ms`, or to shortly before the next event if pauses are skipped."""
+        self._at_ms = at_ms
+        self._since = time.monotonic() * 1_000
         if self._skips_pauses and not self.is_over:
             self._at_ms = max(at_ms, self._arrivals[self._next].now_ms - QUIET_MS * self._speed)

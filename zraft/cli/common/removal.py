@@ -1,4 +1,8 @@
-"""What the commands that remove or replace a member ask and check, so that the job never runs twice in silence."""
+"""The checks and questions before and after members are removed or replaced.
+
+A removed member may still run the job, or its follower hook may have failed to stop a service. So the user is warned
+whenever a removal could lead to two instances of the job.
+"""
 
 import os
 import sys
@@ -20,7 +24,9 @@ from zraft.system.clock import monotonic
 from zraft.wire.requests import Members, Status
 
 _ANSWER_S = 5.0
+"""The timeout of a second status request to a leader that has missed the first."""
 _LEARNS_WITHIN_S = 10.0
+"""The time that a member gets to learn of its removal."""
 
 
 def confirm(
@@ -32,9 +38,10 @@ def confirm(
     yes: bool,
     is_later: bool = False,
 ) -> tuple[str, Callable[[], None]]:
-    """Ask once whether `nodes` may go, for their script or for the warning `of_quorum`; raise `ConfigError` if not.
+    """Ask the user at most once whether to remove `nodes`; raise `ConfigError` if the user declines.
 
-    Returns the line to print after the removal, and the wait for the script of a removed node.
+    There is a question if the job may keep running on one of them, or if the caller has a warning, `of_quorum`. Return
+    the line to print after the removal, and a function that waits until the job has ended on a removed node.
     """
     config, statuses = ask_all(config)
     if members.leader in statuses and statuses[members.leader] is None:
@@ -53,7 +60,7 @@ def confirm(
 
 
 def _await_end(config: Config, holder: Status | None) -> None:
-    """Wait until a removed holder has ended its script. It may have been cut off at the last moment."""
+    """Wait until a removed lease holder has ended the job. It may have been partitioned at the last moment."""
     if holder is None:
         return
     node = holder.node
@@ -67,7 +74,10 @@ def _await_end(config: Config, holder: Status | None) -> None:
 
 
 class MemberCleanups:
-    """Warns of the services that members may leave up. After their removal, no status reports these."""
+    """Warns of services that members may leave running. After their removal, no status reports these any more.
+
+    A *pending cleanup* is a follower or stop hook that has yet to succeed after the job ran on a node.
+    """
 
     def __init__(self, config: Config, nodes: Collection[NodeId]) -> None:
         self._config, self._statuses = ask_all(config, settings=True)

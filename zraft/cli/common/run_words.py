@@ -24,5 +24,5 @@ def detail_text(run: JobRun) -> str:
 
 
 def with_output(reason: str, output: str) -> str:
-    """Return a reason, followed by the last line that the script printed, if there is one."""
+    """Return a reason, followed by the last line that the job or hook printed, if there is one."""
     return f"{reason}; output: {output}" if output else reason

@@ -55,10 +55,11 @@ class Screen:
         self._keyboard = sys.stdin.fileno() if sys.stdin is not None and sys.stdin.isatty() else None
         self._before = None if self._keyboard is None else termios.tcgetattr(self._keyboard)
         self._restorer = _Restorer(self._restore)
-        self._take()
+        self._take_over()
         return self
 
-    def _take(self) -> None:
+    def _take_over(self) -> None:
+        """Switch to the alternate screen, and have the terminal deliver each key at once."""
         self.forget()
         if self._keyboard is not None:
             tty.setcbreak(self._keyboard)
@@ -68,7 +69,7 @@ class Screen:
         """Stop this process, as Ctrl-Z does, with the terminal as it was before; return when it is continued."""
         self._restore()
         os.kill(os.getpid(), signal.SIGSTOP)
-        self._take()
+        self._take_over()
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -101,13 +102,13 @@ class Screen:
 
         Lines that are shown already are not sent again, so that a slow connection can follow.
         """
-        size, shown = self._shown
-        before = shown if len(shown) == len(frame) and size == self.size else [None] * len(frame)
+        old_size, shown = self._shown
+        before = shown if len(shown) == len(frame) and old_size == self.size else [None] * len(frame)
         # What follows the cursor is cleared before the text: after a full line, the cursor still stands on
         # its last character.
-        clear = [_CLEAR_LINE] * (len(frame) - 1) + [_CLEAR_BELOW]
-        sent = ["" if old == new else each + new for old, new, each in zip(before, frame, clear, strict=True)]
-        self._write(_HOME + "\r\n".join(sent))
+        erasers = [_CLEAR_LINE] * (len(frame) - 1) + [_CLEAR_BELOW]
+        rows = ["" if old == new else each + new for old, new, each in zip(before, frame, erasers, strict=True)]
+        self._write(_HOME + "\r\n".join(rows))
         self._shown = self.size, list(frame)
 
     def forget(self) -> None:

@@ -64,9 +64,11 @@ _HEADERS = (
 _WIDE = ("ENDPOINT", "VOTED", "PID")
 """Columns that only --wide shows. Without them, the table fits 80 columns."""
 _PLAIN = "none"
+"""Stands for the secret of a node that has none, and so communicates in plain text."""
 _INJECTED_PARTITION = "fault: cut off from "
 
 Answers = Mapping[str, Status | None]
+"""The status of each node by its name; None for a node that is unreachable."""
 
 
 def table(
@@ -80,54 +82,63 @@ def table(
 ) -> list[str]:
     """Return the table of all nodes, followed by the size of the store, the job and the warnings.
 
-    Below a `verdict`, only the wide form has the script lease, and repeats an injected partition for each node.
+    `verdict` is the summary of the cluster's health, if the caller prints one above the table. In that case, only the
+    wide form has the script lease, and repeats an injected partition for each node.
     If `answers` has only some nodes, `all_answers` has the standbys too, on which the predicted failover depends.
     """
     is_brief = verdict is not None and not wide
     knows_partition = is_brief and verdict is not None and BY_INJECTION in verdict.advice
     is_split = bool(split_brain(answers))
-    whole = {
+    statuses = {
         name: _with_removal(answer, [answer] if is_split else answers.values()) for name, answer in answers.items()
     }
     hosts = hosts_of(answers.values())
-    rows = [_line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in whole.items()]
-    warned = {
+    rows = [
+        _line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in statuses.items()
+    ]
+    warnings_by_node = {
         name: [*warnings_of(answer, answers), *_output_warning(answer)] for name, answer in answers.items() if answer
     }
     if verdict is not None and not is_split:
-        told = _told_by(verdict, answers)
-        warned = {name: [text for text in texts if (name, text) not in told] for name, texts in warned.items()}
+        in_verdict = _warnings_in_verdict(verdict, answers)
+        warnings_by_node = {
+            name: [text for text in texts if (name, text) not in in_verdict] for name, texts in warnings_by_node.items()
+        }
     warnings = [
         f"{names}: {one_line(for_display(text))}"
-        for text, names in drift.by_text(warned).items()
+        for text, names in drift.by_text(warnings_by_node).items()
         if not (knows_partition and text.startswith(_INJECTED_PARTITION))
     ]
     lease = newest_lease(answers)
-    scripts = _fitness_lines(conditions_of(answers.values())) + [*map(one_line, addresses.describe(answers.values()))]
+    job_lines = _fitness_lines(conditions_of(answers.values())) + [*map(one_line, addresses.describe(answers.values()))]
     for each in filter(None, answers.values()):
         command, pid = job_of(each)
         if command and (pid or each.role == "leader"):
-            scripts.append(f"Job:   {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
+            job_lines.append(f"Job:   {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
     for each in filter(None, answers.values()):
         if each.script and each.script.restarts and each.condition and each.condition.is_holder:
-            scripts.append(f"Job on {each.node}: {_restarts_text(each.script)}")
-    scripts += [] if lease is None or is_brief else lease_lines(lease, answers, wide=wide)
-    with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
-    likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
+            job_lines.append(f"Job on {each.node}: {_restarts_text(each.script)}")
+    job_lines += [] if lease is None or is_brief else lease_lines(lease, answers, wide=wide)
+    with_job = [each for each in answers.values() if each is not None and each.host_loss is not None]
+    likely_holder = max(with_job, key=lambda each: each.role == "leader", default=None)
     loss = predicted_host_loss(likely_holder, all_answers or answers)
     if loss is not None and host_loss_line.is_worth_a_line(config):
-        scripts.append(host_loss_line.describe(loss))
-    left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
-    places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
-    shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]
-    headers = [_HEADERS[place] for place in places]
+        job_lines.append(host_loss_line.describe(loss))
+    left_out = [] if wide else [*_WIDE]
+    if not hosts:
+        left_out.append("HOST")
+    elif not wide:
+        left_out.append("APPLIED")  # It makes room for HOST.
+    positions = [position for position, header in enumerate(_HEADERS) if header not in left_out]
+    shown = [Line(tuple(row.cells[position] for position in positions), row.style) for row in rows]
+    headers = [_HEADERS[position] for position in positions]
     store = [f"Store: {use}"] if (use := StoreUse.of(answers.values())) else []
     return [
         *grid(headers, shown, colour=colour),
         *_healthy_legend(answers),
         *store,
         *_secret_lines(answers),
-        *(with_hosts(capitalized(line), hosts) for line in scripts),
+        *(with_hosts(capitalized(line), hosts) for line in job_lines),
         *(with_hosts(f"warning: {warning}", hosts) for warning in warnings),
     ]
 
@@ -155,14 +166,14 @@ def predicted_host_loss(status: Status | None, answers: Answers) -> HostLoss | N
 
 
 def job_of(status: Status | None) -> tuple[str | None, int | None]:
-    """Return the command of a node's leader script and its process, if the caller may see the settings."""
+    """Return the command and the pid of a node's job; both are None without a job or access to the settings."""
     if status is None or not status.has_script or not (report := drift.reports({"": status}).get("")):
         return None, None
     return command_text(Script.parse(report.settings["hooks.leader.run"].value)), report.script_pid
 
 
 def _fitness_lines(conditions: Mapping[str, Condition]) -> list[str]:
-    """Return the priorities if they differ, and the drained nodes. The verdict and the warnings name unfit nodes."""
+    """Return the priorities if they differ, and the drained nodes. Unfit nodes are named elsewhere on the screen."""
     priorities = ", ".join(f"{name} {each.priority}" for name, each in conditions.items())
     drained = " ".join(name for name, each in conditions.items() if each.is_drained)
     lines = [f"Priority: {priorities}"] if priorities_differ(conditions) else []
@@ -185,7 +196,7 @@ def _output_warning(status: Status) -> list[str]:
     return [f"last output of the follower hook: {status.follower_output}"] if status.follower_output else []
 
 
-def _told_by(verdict: Verdict, answers: Answers) -> set[tuple[str, str]]:
+def _warnings_in_verdict(verdict: Verdict, answers: Answers) -> set[tuple[str, str]]:
     """Return the warnings on failed follower hooks that would repeat the verdict, each with its node."""
     told = {
         (name, failed_hook_warning("follower", own.follower_failure))
@@ -255,7 +266,7 @@ def lease_lines(lease: LeaseView, answers: Answers, *, wide: bool = True) -> lis
 
 
 def _may_have_script(answers: Answers) -> bool:
-    """Return whether a node has a leader script of the user, or is too old to tell."""
+    """Return whether some node has a job, or runs a version that is too old to report that."""
     return any(each.has_script is not False for each in answers.values() if each is not None)
 
 
@@ -289,7 +300,8 @@ def block(status: Status) -> list[str]:
     if status.script is not None:
         facts["job"] = _run_text(status.script, is_holder=is_holder(status))
     command, pid = job_of(status)
-    facts |= {"command": command + (f" (pid {pid})" if pid else "")} if command else {}
+    pid_text = f" (pid {pid})" if pid else ""
+    facts |= {"command": command + pid_text} if command else {}
     if status.floating_ips:
         facts["floating IP"] = ", ".join(
             f"{x.address} ({'here' if x.is_here else 'not here'})" for x in status.floating_ips
@@ -312,7 +324,8 @@ def block(status: Status) -> list[str]:
 
 
 def _restarts_text(run: ScriptRun) -> str:
-    return f"{run.restarts:,} automatic restart{'s' * (run.restarts > 1)} after an exit with 0"
+    noun = "restarts" if run.restarts > 1 else "restart"
+    return f"{run.restarts:,} automatic {noun} after an exit with 0"
 
 
 def _run_state_text(run: ScriptRun, *, is_holder: bool) -> str:
@@ -326,7 +339,7 @@ def _run_state_text(run: ScriptRun, *, is_holder: bool) -> str:
 
 
 def _run_text(run: ScriptRun, *, is_holder: bool) -> str:
-    """Return what became of the newest run of the leader script at a node."""
+    """Return what became of the newest run of the job on a node."""
     state = _run_state_text(run, is_holder=is_holder)
     if run.finishing is not None:
         state += f", finishing before {cause_text(run.finishing.cause)}: {progress_text(run.finishing)}"
@@ -337,6 +350,7 @@ def _run_text(run: ScriptRun, *, is_holder: bool) -> str:
 
 
 def _line(name: str, endpoint: str, answer: Status | None, host: str | None) -> Line:
+    """Return a node's row, with a cell for each of `_HEADERS`."""
     if answer is None:
         return Line((name, endpoint, *("-" for _ in _HEADERS[2:9]), "no", "-", "-", text_or_dash(host)), "down")
     cells = (
@@ -350,4 +364,10 @@ def _line(name: str, endpoint: str, answer: Status | None, host: str | None) -> 
         str(answer.pid),
         text_or_dash(host),
     )
-    return Line(cells, "leader" if answer.role == "leader" else "" if answer.healthy else "down")
+    if answer.role == "leader":
+        style = "leader"
+    elif answer.healthy:
+        style = ""
+    else:
+        style = "down"
+    return Line(cells, style)

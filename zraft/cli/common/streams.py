@@ -1,4 +1,7 @@
-"""The standard streams of a command: all of its output arrives, or it learns why not."""
+"""The standard streams of a command: their setup, and the printing of notes, errors and wrapped text.
+
+Standard output either takes all that is written, or keeps the error, so that the command can report it at its end.
+"""
 
 import io
 import os
@@ -33,10 +36,10 @@ class Messages(io.TextIOWrapper):
 
 
 def prepare() -> WholeOutput:
-    """Set up the standard streams; return what is below standard output."""
-    for number in range(3):
+    """Set up the standard streams; return the raw file behind standard output, which records a failed write."""
+    for descriptor in range(3):
         try:
-            os.fstat(number)
+            os.fstat(descriptor)
         except OSError:  # It was closed at the start, so the first socket or file would get its number.
             os.open(os.devnull, os.O_RDWR)
     output = WholeOutput(1, "w", closefd=False)
@@ -51,8 +54,8 @@ def prepare() -> WholeOutput:
         )
     if sys.stderr is sys.__stderr__:
         encoding = getattr(sys.stderr, "encoding", None)
-        below = open(2, "wb", closefd=False)  # noqa: SIM115 - stays open
-        sys.stderr = Messages(below, encoding, errors="backslashreplace", line_buffering=True)
+        raw_stderr = open(2, "wb", closefd=False)  # noqa: SIM115 - stays open
+        sys.stderr = Messages(raw_stderr, encoding, errors="backslashreplace", line_buffering=True)
     return output
 
 

@@ -1,6 +1,7 @@
-"""Which cluster a command means: ``--config``, else ZRAFT_CONFIG, else the run directory, else ``config/cluster.yaml``.
+"""Chooses the cluster that a command means, and loads its configuration.
 
-ZRAFT_DISCOVERY_DNS comes before the last two, and needs no file.
+The order is ``--config``, ZRAFT_CONFIG, the run directory, and ``config/cluster.yaml`` in a checkout of the repository.
+ZRAFT_DISCOVERY_DNS comes before the last two, and needs no file. A parameter `option` is the value of ``--config``.
 """
 
 import functools
@@ -114,6 +115,7 @@ def config_here() -> Config | None:
 
 
 def _has_no_file(option: str | Path | None) -> bool:
+    """Return whether the configuration comes from the environment alone, as ZRAFT_DISCOVERY_DNS allows."""
     if option or os.environ.get("ZRAFT_CONFIG") or not os.environ.get("ZRAFT_DISCOVERY_DNS"):
         return False
     return not os.environ.get("ZRAFT_DIR") or is_missing(run_directory() / FILE)
@@ -128,12 +130,12 @@ def find_coming(option: str | Path | None) -> Config | None:
     if _has_no_file(option):
         return client_config(option)
     candidates = places(option)
-    there = next((path for path in candidates if path == STANDARD or not is_missing(path)), None)
-    if there is None:
+    existing = next((path for path in candidates if path == STANDARD or not is_missing(path)), None)
+    if existing is None:
         return None
-    if there == candidates[0]:
+    if existing == candidates[0]:
         return client_config(option)
-    found = load_file(there, strict=False)
+    found = load_file(existing, strict=False)
     return found if is_answering(found) else None
 
 
@@ -189,7 +191,7 @@ def unanswered(config: Config, node: str | None = None) -> Unavailable:
 
 @contextmanager
 def suggesting_stale(verb: str, *, is_stale: bool) -> Iterator[None]:
-    """Add to the error for a missing majority that ``--stale`` needs none, unless that option is given."""
+    """Add the advice to use ``--stale`` to an error about a missing quorum, unless that option is already given."""
     try:
         yield
     except Unavailable as error:
@@ -212,7 +214,7 @@ def listed_node(settings: Config, option: Path | None, node: str | None) -> str:
 
 
 def local_node(settings: Config, option: Path | None, node: str | None) -> str | None:
-    """Return `node`, or else the listed node of this host; None for a replica that is found by a name."""
+    """Return `node`, or else the listed node of this host; None for a replica that is found by DNS discovery."""
     if node is None and settings.discovery.dns is not None:
         return None
     if node is None and len(settings.nodes) > 1:
@@ -234,5 +236,5 @@ def chosen(config: Config, wanted: list[str]) -> list[str]:
 def is_answering(candidate: Config) -> bool:
     """Return whether a node of a cluster answers at once."""
     if candidate.discovery.dns is not None:
-        return True  # Whether it does is said in detail later.
+        return True  # If it does not, the lookup will later say why.
     return any(reply is not None for reply in ask_nodes(candidate, Hello, timeout_s=_PROBE_S).values())

@@ -10,9 +10,10 @@ _NUMBERS = frozenset(("TERM", "COMMIT", "APPLIED", "LAST", "AGE", "UPTIME", "PID
 CELL_MAX = 64
 """Longest text of a cell, in columns."""
 _CELL_NARROW_MAX = 24
-"""The same, if the width of the table is limited."""
-_PLAIN = "\x1b[0m"
-_OF_TERMS = (36, 34, 33, 32, 35)
+"""Longest text of a cell if the width of the table is limited."""
+_RESET = "\x1b[0m"
+_TERM_COLOURS = (36, 34, 33, 32, 35)
+"""The ANSI colours that tell the terms apart in the monitor's view of the Raft logs."""
 _CODES = {
     "header": "\x1b[1m",
     "leader": "\x1b[32m",
@@ -20,10 +21,10 @@ _CODES = {
     "down": "\x1b[31m",
     "past": "\x1b[2m",
     "chosen": "\x1b[7m",
-    **{f"hollow {at}": f"\x1b[{code}m" for at, code in enumerate(_OF_TERMS)},
-    **{f"filled {at}": f"\x1b[7;{code}m" for at, code in enumerate(_OF_TERMS)},
+    **{f"hollow {at}": f"\x1b[{code}m" for at, code in enumerate(_TERM_COLOURS)},
+    **{f"filled {at}": f"\x1b[7;{code}m" for at, code in enumerate(_TERM_COLOURS)},
 }
-"""Colours that can be read on light and on dark terminals."""
+"""The escape code of each style. The colours can be read on light and on dark terminals."""
 _MINUTE_S = 60
 _HOUR_S = 3_600
 _DAY_S = 86_400
@@ -70,7 +71,7 @@ def _joined(headers: Sequence[str], row: Sequence[str], widths: Sequence[int], g
 def paint(text: str, style: str) -> str:
     """Return `text` in the colours of `style`; return it unchanged if the style is empty or unknown."""
     codes = _CODES.get(style)
-    return f"{codes}{text}{_PLAIN}" if codes else text
+    return f"{codes}{text}{_RESET}" if codes else text
 
 
 def duration(seconds: float) -> str:

@@ -1,4 +1,7 @@
-"""What commands know of a node's unit of systemd, which ``zraft service unit`` prints."""
+"""The parts of a node's systemd unit that depend on the job, and the name of a running node's unit.
+
+``zraft service unit`` prints the unit, and ``zraft job set`` checks whether a change needs a new one.
+"""
 
 import math
 import re

@@ -95,7 +95,7 @@ class Group(TyperGroup):
 
 
 def command_of(app: typer.Typer) -> Any:
-    """Return the command or group of an app, made of these classes at any depth."""
+    """Return the command or group of an app, built from this module's `Command` and `Group` at every level."""
     _set_classes(app)
     return typer.main.get_command(app)
 
@@ -125,6 +125,7 @@ def _with_examples_kept(text: str) -> str:
 
 
 def _in_usage(argument: Any) -> str:
+    """Return an argument as the usage line shows it: in brackets if it is optional."""
     name = str(argument.metavar)
     return name if argument.required or name.startswith("[") else f"[{name}]"
 

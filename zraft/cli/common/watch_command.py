@@ -18,9 +18,11 @@ from zraft.hooks.running.command_runner import Runner
 from zraft.signals import STOPPING, StopSignals
 
 RETRY_LOWER_MS = 1_000
+"""The first pause before a failed command runs again. It doubles with each failure."""
 RETRY_UPPER_MS = 30_000
-"""Pause before a failed command runs again: the first one, which then doubles up to the second."""
+"""The longest such pause."""
 News = TypeVar("News")
+"""A change that the watch has seen, and for which the command must run."""
 
 
 def now_ms() -> float:
@@ -29,12 +31,14 @@ def now_ms() -> float:
 
 
 class Occasion(NamedTuple):
-    """What the command runs for."""
+    """A change for which the command runs, such as a new leader."""
 
     kind: str
+    """What has changed, such as ``leader``, for the warning about a failed run."""
     name: str
-    """Both are for the warning about a failed run, such as ``leader`` and ``n1, term 3``."""
+    """The new value, such as ``n1, term 3``, for the same warning."""
     variables: Mapping[str, str]
+    """The environment variables that describe the change to the command."""
 
 
 class RunSchedule(Generic[News]):
@@ -127,8 +131,8 @@ class CommandRunner:
         self._poller.register(signals.fileno(), zmq.POLLIN)
         with suppress(KeyboardInterrupt), closing(self):
             while not signals.numbers:
-                own_ms = self._end_at_ms if self._schedule.due_ms is None else self._schedule.due_ms
-                wait_ms = max(0, math.ceil(min(due_ms(), own_ms) - now_ms()))
+                command_due_ms = self._end_at_ms if self._schedule.due_ms is None else self._schedule.due_ms
+                wait_ms = max(0, math.ceil(min(due_ms(), command_due_ms) - now_ms()))
                 ready = [source for source, _ in self._poller.poll(wait_ms)]
                 signals.take()
                 self._check_run(ready)
@@ -140,6 +144,7 @@ class CommandRunner:
         return 128 + signal.SIGINT if signal.SIGINT in signals.numbers else 0
 
     def _check_run(self, ready: list[Any]) -> None:
+        """Handle the exit of the running command, or end it at its timeout."""
         if self._run is None:
             return
         if self._run.fileno() in ready and self._run.receive():
@@ -164,6 +169,7 @@ class CommandRunner:
             self._poller.register(self._run.fileno(), zmq.POLLIN)
 
     def _ended(self, failure: str) -> None:
+        """Record the end of a run, and warn if it has failed. `failure` is empty after a success."""
         ran = self._schedule.running
         assert ran is not None, "a run ended that had not started"
         self._end_at_ms = math.inf

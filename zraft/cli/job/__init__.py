@@ -1,4 +1,10 @@
-"""``zraft job``: the user's leader script, as seen from any host. Each command has a module of its own."""
+"""``zraft job``: sets and manages the job, from the host of any node.
+
+* Reading: `status` shows where the job runs, `history` lists its runs, and `logs` prints its output.
+* Control: `restart` restarts it, and `stop` stops and starts it.
+* The job that is saved on this host: `show` prints it, `set` changes it, and `remove` removes it. `place` finds their
+  run directory. `editor` carries out a change, `change_words` describes it, and `progress` counts its restarts.
+"""
 
 import typer
 

@@ -1,4 +1,7 @@
-"""Puts a change of the job into words: its new parts, and what the user would not expect."""
+"""Describes a change of the job to the user: the parts that are new, and side effects that may surprise.
+
+A *key* names one setting of the job, such as ``leader.command`` or ``grace_ms``.
+"""
 
 import os
 from collections.abc import Iterable, Iterator
@@ -26,8 +29,9 @@ _PARTS = {
     "floating_ips": "floating IPs",
     "stop_grace_ms": "stop grace",
 }
+"""The main parts of a job by their keys. A change of one of them always gets a line."""
 _IMPLIED = ("sigterm", "inherit_env")
-"""They go with ``-- CMD``, and the note on variables says what matters of them."""
+"""Settings that ``-- CMD`` implies. They get no line, because the note on variables says what matters."""
 
 
 def all_lines(change: Change) -> Iterator[str]:
@@ -37,17 +41,17 @@ def all_lines(change: Change) -> Iterator[str]:
 
 
 def short_lines(change: Change) -> list[str]:
-    """Return a line for each part of the job that changes, and for each surprise."""
-    news = [each for each in change.differences if each.key in _PARTS or not _is_typed(each.key, change)]
-    commands_first = sorted(news, key=lambda each: each.key not in _PARTS)
+    """Return a line for each main part that changes, and for each setting that changes without a flag of its own."""
+    notable = [each for each in change.differences if each.key in _PARTS or not _is_typed(each.key, change)]
+    commands_first = sorted(notable, key=lambda each: each.key not in _PARTS)
     lines = [*dict.fromkeys(filter(None, (_line(each, change) for each in commands_first)))]
     if not lines:
-        lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in news]
+        lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in notable]
     default_grace = ("grace_ms", Hooks().grace_ms)
-    rest = [
+    kept_settings = [
         f"{_name(key)} ({_text(key, value)})" for key, value in kept(change).items() if (key, value) != default_grace
     ]
-    return [*lines, f"Kept: {', '.join(rest)}"] if rest else lines
+    return [*lines, f"Kept: {', '.join(kept_settings)}"] if kept_settings else lines
 
 
 def kept(change: Change) -> Values:
@@ -61,7 +65,7 @@ def kept(change: Change) -> Values:
 
 
 def notes(change: Change) -> Iterator[str]:
-    """Yield which variables and directories the scripts get, where that may surprise."""
+    """Yield which variables and directories the job and its hooks get, where that may surprise."""
     new = change.new
     advice = f"put them into {file}" if (file := new.get("leader.env_file")) else "use --script-env-file FILE"
     if change.edit.job_line:
@@ -104,6 +108,7 @@ def _is_typed(key: str, change: Change) -> bool:
 
 
 def _line(difference: Difference, change: Change) -> str:
+    """Return the line for one changed setting; empty if it is not worth one."""
     key, old, new = difference
     if key in _PARTS:
         return _part_line(difference, change)
@@ -133,11 +138,13 @@ def _part_line(difference: Difference, change: Change) -> str:
 
 
 def _name(key: str) -> str:
+    """Return the name of a key for people, such as ``follower's directory`` for ``follower.cwd``."""
     name = key.removeprefix("leader.").removesuffix("_ms").replace("cwd", "directory")
     return _PARTS.get(key, name.replace(".", "'s "))
 
 
 def _text(key: str, value: Any) -> str:
+    """Return the value of a key for people."""
     if key.endswith("_ms") and value is not None:
         return f"{value / 1_000:g} s"
     return shown(value).removeprefix("exec ")

@@ -1,4 +1,8 @@
-"""What ``job set`` and ``job remove`` share: they carry out a `zraft.cluster.job.change`, and put it into words."""
+"""Carries out ``job set`` and ``job remove``, and prints what happens.
+
+`Editor` plans a `zraft.cluster.job.change`, and saves it. If a supervisor runs, it restarts the nodes of this host to
+apply the change. Otherwise it prints the command that the user must run.
+"""
 
 import json
 import os
@@ -54,23 +58,26 @@ class Outcome(NamedTuple):
 
     change: Change
     outdated: dict[NodeId, list[str]]
+    """The nodes of this host whose running job differs from the new one, each with the keys that differ."""
     answers: drift.Answers
     """The statuses from before the change."""
     others: drift.Answers
-    """The nodes of other hosts."""
+    """The statuses of the nodes on other hosts."""
     reports: dict[NodeId, Report]
     """The settings with which the nodes of this host ran before."""
     ends_running_pair: bool = False
-    """Whether the change replaces a start script with its stop script, whose service may be up."""
+    """Whether the change replaces a leader hook and its follower hook, whose service may still be up."""
     is_restarted: bool = False
     old_services: Sequence[OldService] = ()
+    """The services of the previous job that may still be up after the restart."""
     next_command: str | None = None
     """What the user must run before the saved job is in effect."""
     needs_new_unit: bool = False
+    """Whether the change affects the node's systemd unit."""
 
     @property
     def is_stopped(self) -> bool:
-        """Whether a stop of the job stands."""
+        """Whether the job is stopped, by ``zraft job stop``."""
         return job_state(self.answers).stop is not None
 
     @property
@@ -108,19 +115,19 @@ class Editor:
         """Print, save and apply what the flags change."""
         with job_change.exclusively(self._file.parent):
             outcome = self._plan(edit, floating_ips)
-            restarts = outcome.is_changed and self._is_supervised
-            states = self._look_first(outcome) if restarts else {}
+            needs_restart = outcome.is_changed and self._is_supervised
+            states = self._check_before_restart(outcome) if needs_restart else {}
             self._say_change(outcome)
             if self._dry_run:
                 self.say("Dry run: nothing was saved.")
-            elif restarts:
+            elif needs_restart:
                 return self._apply(outcome, states)
             else:
                 job_change.save(self._file, outcome.change)
                 self._say_next_steps(outcome)
         return outcome
 
-    def _look_first(self, outcome: Outcome) -> restart_check.States:
+    def _check_before_restart(self, outcome: Outcome) -> restart_check.States:
         """Return the states of this host's nodes; raise `ConfigError` if their restarts would hang or do harm."""
         states = {name: row["state"] for name, row in rows_of(self._settings).items()}
         nodes = voter_count(outcome.answers)
@@ -156,6 +163,7 @@ class Editor:
                 print_note(note)
 
     def _hook_notes(self, outcome: Outcome) -> list[str]:
+        """Return the notes on the hooks as they will run after the change."""
         if not outcome.is_changed:
             return []
         # A supervisor adds the sample hooks to the file's, and their timeout counts for a failover.
@@ -178,6 +186,7 @@ class Editor:
                 self.say(line)
 
     def _apply(self, outcome: Outcome, states: restart_check.States) -> Outcome:
+        """Save the change and restart the nodes; return the outcome with the services that may have been left up."""
         try:
             self._restart(outcome, states)
         except OutdatedSupervisor as error:
@@ -196,6 +205,7 @@ class Editor:
         return job_change.old_services(self._settings, before, report_of(outcome.change.after))
 
     def _plan(self, edit: JobEdit, floating_ips: Sequence[str]) -> Outcome:
+        """Return what the change would do, from the file and the statuses of the nodes. Nothing is saved yet."""
         settings = self._settings
         may_run = settings.spans_hosts or any(
             not is_private(each.client) or listens(each.client) for each in settings.nodes

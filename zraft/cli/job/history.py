@@ -70,7 +70,7 @@ def _about_event_files(statuses: Iterable[Status | None]) -> list[str]:
 
 
 def _knows_of_job(status: Status | None) -> bool:
-    """Return whether a node has a job, or has heard of a run, as a tie-breaker has."""
+    """Return whether a node has a job, or knows of a run on another node, as a tie-breaker does."""
     if status is None or status.condition is None:
         return False
     newest = status.condition.runs

@@ -1,4 +1,4 @@
-"""``zraft job logs``: the output of the user's scripts, from all nodes."""
+"""``zraft job logs``: the output of the job and its hooks, from all nodes."""
 
 import json
 import sys
@@ -81,12 +81,12 @@ def logs(
 
 
 def notes(past: Output, shown: list[Event], *, wants_more: bool) -> Iterator[str]:
-    """Yield which lines are missing, and where they are."""
+    """Yield which lines are missing, and where they are. With `wants_more`, the user asked for more than `shown`."""
     for node in past.missing:
         yield f"{node} {_NOTICES[Change.MISSING]}"
     since_ms = happened_ms(shown[0], body_of(shown[0])) if shown and not wants_more else 0
-    if forgetful := past.forgetful(since_ms):
-        yield f"older lines of {' '.join(forgetful)} may be missing; on each node's host: {_IN_FILES}"
+    if incomplete_nodes := past.forgetful(since_ms):
+        yield f"older lines of {' '.join(incomplete_nodes)} may be missing; on each node's host: {_IN_FILES}"
 
 
 def _show(item: Event | Notice, config: Config, *, as_json: bool) -> None:
@@ -118,6 +118,7 @@ def line_keys(event: Event) -> dict[str, Any]:
 
 
 def _printed(event: Event) -> HookEvent:
+    """Return the body of an event that carries a line of output."""
     body = body_of(event)
     assert isinstance(body, HookEvent), "only such events are selected as lines of output"
     return body

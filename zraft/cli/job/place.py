@@ -1,6 +1,7 @@
-"""The run directory on which ``job set``, ``job show`` and ``job remove`` act. They never create one.
+"""Finds the run directory on which ``job set``, ``job show`` and ``job remove`` act. They never create one.
 
-A cluster without one, such as that of the Procfile, gets its job in other ways, which the advice here names.
+Some clusters have no run directory: one whose file the user has written, and the one that the Procfile starts in a
+checkout of the repository. These commands do not change such a cluster, and say how else to give it a job.
 """
 
 import os
@@ -47,7 +48,7 @@ def file_to_read(directory: Path | None, config_file: Path | None) -> Path:
 
 
 def file_to_change(directory: Path | None, config_file: Path | None) -> Path:
-    """Do the same, but refuse a configuration that the user has written."""
+    """Return `file_to_read`, but refuse a configuration that the user has written."""
     file = file_to_read(directory, config_file)
     if _own_file(directory, config_file) or not is_run_directory(file.parent):
         raise own_file_refusal(file)
@@ -78,7 +79,7 @@ def how_to_give(file: str | Path) -> str:
 
 
 def _runs_sample() -> bool:
-    """Return whether the leader hook of the clone's cluster is the file of the sample, edited or not."""
+    """Return whether the leader hook of the checkout's cluster is the file of the sample, edited or not."""
     leaders = [Job.of(settings.hooks).leader for settings in checkout_settings()]
     files = [Path(bundled.file_of(leader)).resolve() for leader in leaders if leader is not None]
     return _SAMPLE.exists() and _SAMPLE.resolve() in files
@@ -89,11 +90,12 @@ def _is_checkout(file: str | Path) -> bool:
 
 
 def _means_checkout() -> bool:
-    """Return whether the cluster of the clone runs, and is the one that ``job status`` asks."""
+    """Return whether the checkout's cluster runs, and is the one that ``job status`` asks."""
     return checkout_runs() and _is_checkout(client_config(None).path)
 
 
 def _own_file(directory: Path | None, config_file: Path | None) -> Path | None:
+    """Return the user's own file, which ``--config`` or ZRAFT_CONFIG names; None if a run directory is meant."""
     if directory is not None and config_file is not None:
         raise ConfigError(TWO_CLUSTERS)
     variable = os.environ.get("ZRAFT_CONFIG")

@@ -1,4 +1,4 @@
-"""The one line on the restarts of a change of the job."""
+"""The progress line that counts the restarted nodes while a change of the job is applied."""
 
 import sys
 from collections.abc import Sequence
@@ -7,7 +7,10 @@ from zraft.raft.types import NodeId
 
 
 class Restarts:
-    """Collects the restarted nodes. If it `is_live`, it rewrites one line of the terminal meanwhile."""
+    """Counts the restarts of `count` nodes. If `is_live`, it shows the count on one line of the terminal.
+
+    `stopped` are the nodes that were not running before. The final line does not count them as restarted.
+    """
 
     def __init__(self, count: int, stopped: Sequence[NodeId], *, is_live: bool) -> None:
         self._count = count

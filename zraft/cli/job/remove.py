@@ -1,4 +1,4 @@
-"""``zraft job remove``."""
+"""``zraft job remove``: removes the job and its hooks from this host."""
 
 from zraft.cli.common.options import AsJson
 from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change

@@ -1,4 +1,4 @@
-"""``zraft job set``."""
+"""``zraft job set``: gives this host a job, or changes it. `editor` does the work."""
 
 from typing import Annotated
 

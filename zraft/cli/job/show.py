@@ -1,4 +1,4 @@
-"""``zraft job show``."""
+"""``zraft job show``: prints the job that is saved on this host."""
 
 import json
 from typing import Any
@@ -14,7 +14,8 @@ from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.job import bundled
 
-_ALWAYS = {"leader": None, "follower": None, "check": None, "floating_ips": (), "path": None, "program": None}
+_JSON_DEFAULTS = {"leader": None, "follower": None, "check": None, "floating_ips": (), "path": None, "program": None}
+"""The keys that ``--json`` always prints, with their values if they are not set."""
 
 
 def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: AsJson = False) -> None:
@@ -34,7 +35,7 @@ def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: A
     if record.variables:
         values["shell_variables"] = [*record.variables]
     if as_json:
-        print(json.dumps({"file": settings.path} | _ALWAYS | _nested(values), indent=2))
+        print(json.dumps({"file": settings.path} | _JSON_DEFAULTS | _nested(values), indent=2))
         return
     leader = Job.of(settings.hooks).leader
     if leader is None or bundled.is_default(leader):
@@ -46,6 +47,7 @@ def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: A
 
 
 def _variables_in_files(settings: Config) -> dict[str, list[str]]:
+    """Return the names of the variables in the `env_file` of each hook; note a file that cannot be read."""
     found = {}
     for event, script in scripts_of(settings.hooks).items():
         if script.env_file is not None:
@@ -57,6 +59,7 @@ def _variables_in_files(settings: Config) -> dict[str, list[str]]:
 
 
 def _nested(values: dict[str, Any]) -> dict[str, Any]:
+    """Return the values with each key such as ``leader.cwd`` turned into a nested object."""
     found: dict[str, Any] = {}
     for key, value in values.items():
         event, _, name = key.partition(".")

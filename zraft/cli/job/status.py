@@ -78,6 +78,7 @@ _RUN_WORDS = {
     RunState.DONE: "the leader hook succeeded",
     RunState.FAILED: "the last run failed",
 }
+"""What has last happened to the job, by the state of its run, for the headline."""
 
 
 class Report(NamedTuple):
@@ -87,9 +88,9 @@ class Report(NamedTuple):
     runs: Sequence[JobRun] = ()
     output: Sequence[Event] = ()
     file: str = ""
-    """The configuration, on which the advice depends."""
+    """The path of the configuration, on which the advice depends."""
     edits: Sequence[str] = ()
-    """Notes on a sample script that was edited while its nodes ran."""
+    """Notes on a sample hook that was edited while its nodes ran."""
 
     @property
     def crashes(self) -> int:
@@ -99,7 +100,7 @@ class Report(NamedTuple):
 
     @property
     def status(self) -> Status | None:
-        """That of the job's node."""
+        """The status of the job's node; None if the job has no node."""
         return None if self.job.node is None else self.job.facts.nodes.known[self.job.node]
 
     @property
@@ -107,13 +108,13 @@ class Report(NamedTuple):
         """How often the job was started again since it came to its node. The node counts only automatic restarts."""
         if self.job.run is None:
             return None
-        told = self.job.run.told
-        recorded = [run for run in self.runs if run.term == told.term]
-        return max(told.restarts, len(recorded) - 1)
+        reported = self.job.run.told
+        recorded = [run for run in self.runs if run.term == reported.term]
+        return max(reported.restarts, len(recorded) - 1)
 
     @property
     def standbys(self) -> list[Standby]:
-        """Each member, as a place for the job."""
+        """For each member, whether it could take over the job."""
         run = self.job.run or self.job.facts.finishing_run
         holder = run.node if run is not None and run.is_current else None
         return standbys_of(self.job.facts.nodes, holder, is_paused=self.job.is_paused)
@@ -147,6 +148,7 @@ def status(config_file: ConfigFile = None, timeout: Timeout = 1.0, as_json: AsJs
 
 
 def _with_past(report: Report, config: Config, statuses: Mapping[NodeId, Status | None]) -> Report:
+    """Return the report with the past runs and the last output of the job, if the caller may read them."""
     job = report.job
     try:
         output = read_output(config, statuses)
@@ -192,6 +194,7 @@ def output_lines(report: Report) -> Iterator[str]:
 
 
 def _headline(report: Report) -> str:
+    """Return the first line: the job's phase, its node and its age, and any recent crashes."""
     job = report.job
     age = spoken((job.since_ms or 0) / 1_000)
     if job.stop is not None and job.facts.finishing_run is not None:
@@ -210,7 +213,7 @@ def _headline(report: Report) -> str:
 
 
 def _problem(report: Report) -> str:
-    """Return `_message` for people."""
+    """Return the line below the headline: `_message`, worded for the screen instead of JSON."""
     job = report.job
     if job.cause is Cause.NO_LEADER:
         return f"{_message(report)}, and the cluster has no leader. Run: zraft status"
@@ -259,9 +262,9 @@ def _power_off_fields(report: Report) -> Iterator[Field]:
 def _standby_fields(report: Report) -> Iterator[Field]:
     """Yield the nodes that could take over, and a line for each reason why others could not."""
     standbys = report.standbys
-    able = ", ".join(each.node for each in standbys if each.can_take_over)
+    candidates = ", ".join(each.node for each in standbys if each.can_take_over)
     is_stopped = report.job.stop is not None
-    yield "Standbys", f"{able} (once the job is started)" if able and is_stopped else able or "none"
+    yield "Standbys", f"{candidates} (once the job is started)" if candidates and is_stopped else candidates or "none"
     if any(each.takeover is Takeover.NEEDS_HOLDER for each in standbys):
         yield "", "but if the job's host is lost, there is no quorum and no failover. Run: zraft status"
     names_by_obstacle: dict[str, list[NodeId]] = {}

@@ -1,4 +1,8 @@
-"""``zraft kv``: the key-value store from the command line."""
+"""``zraft kv``: the key-value store from the command line.
+
+The commands are declared here. `follow` carries out ``watch``, and `transfer` carries out ``export`` and ``import``.
+`formats` has the JSON forms of entries, and `txn_text` parses the input of ``txn``.
+"""
 
 import json
 import sys
@@ -338,7 +342,10 @@ def watch(
 
     if prefix and end is not None:
         raise ConfigError("--prefix and --end both say which keys to watch; give one of them")
-    where = {"prefix": _raw(key)} if prefix else {"key": _raw(key), "end": None if end is None else _raw(end)}
+    if prefix:
+        where: dict[str, bytes | None] = {"prefix": _raw(key)}
+    else:
+        where = {"key": _raw(key), "end": None if end is None else _raw(end)}
     kinds = {"puts": not no_puts, "deletes": not no_deletes}
     with (
         _client(config_file, timeout, None) as client,
@@ -372,6 +379,7 @@ def _compacted_as_wrong_argument() -> Iterator[None]:
 
 
 def _client(config_file: Path | None, timeout_s: float, node: str | None, *, harms: bool = False) -> Client:
+    """Return a client. For a command that `harms` data, first note which cluster it acts on if two run here."""
     config = client_config(config_file)
     if harms:
         note_which(config, config_file)
@@ -424,7 +432,7 @@ def _result(result: Written | Removed | Read | TransactionResult) -> dict[str, A
 
 
 def _result_text(result: Written | Removed | Read | TransactionResult) -> str:
-    """Return the same as text, as etcdctl prints it."""
+    """Return what an operation of a transaction has done, as etcdctl prints it."""
     match result:
         case Written():
             return "\n".join(["OK", *map(_entry_text, _replaced(result))])
@@ -441,7 +449,9 @@ def _entry_text(entry: KeyValue) -> str:
 
 def _replaced(result: Written | Removed) -> list[KeyValue]:
     """Return the entries that --prev-kv has asked for."""
-    return result.previous if isinstance(result, Removed) else [result.previous] if result.previous else []
+    if isinstance(result, Removed):
+        return result.previous
+    return [result.previous] if result.previous else []
 
 
 def _previous(result: Written | Removed) -> dict[str, Any]:

@@ -34,9 +34,10 @@ def line_of(change: Change) -> str:
 
 
 def variables_of(change: Change) -> dict[str, str | bytes]:
-    """Return what the command gets to know of a change.
+    """Return the environment variables that describe a change to the command.
 
-    No variable can hold a NUL, so such a key is escaped. So is each key that could be taken for one of these.
+    A variable cannot hold a NUL, so a key with one is escaped. A key that looks like such an escaped key is escaped
+    too.
     """
     key = change.entry.key
     return {
@@ -80,13 +81,16 @@ def _run(runner: Runner, change: Change) -> Result:
 
 @contextmanager
 def _unwinding_at_signals() -> Iterator[None]:
-    """Have SIGTERM and SIGHUP leave a block, as Ctrl-C does, before they end this process. Ignored ones stay so."""
+    """Have SIGTERM and SIGHUP raise `KeyboardInterrupt` in the block, so that it can clean up.
+
+    The signal is raised again after the block, and then ends this process. An ignored signal stays ignored.
+    """
 
     def unwind(number: int, _frame: object) -> None:
-        last.callback(signal.raise_signal, number)
+        at_exit.callback(signal.raise_signal, number)
         raise KeyboardInterrupt
 
-    with ExitStack() as last, ExitStack() as handlers:
+    with ExitStack() as at_exit, ExitStack() as handlers:
         for number in (signal.SIGTERM, signal.SIGHUP):
             if signal.getsignal(number) is signal.SIG_DFL:
                 handlers.callback(signal.signal, number, signal.signal(number, unwind))

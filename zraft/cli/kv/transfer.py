@@ -36,19 +36,19 @@ class Imported(NamedTuple):
 
 
 class _Progress:
-    """Counts keys, and tells the count on standard error now and then."""
+    """Counts keys, and prints the count to standard error every `PROGRESS_EVERY_S`."""
 
     def __init__(self, verb: str, total: int) -> None:
         self._verb = verb
         self._total = total
         self.done = 0
-        self._told_s = time.monotonic()
+        self._printed_at_s = time.monotonic()
 
     def add(self, count: int) -> None:
         """Count more keys as done."""
         self.done += count
-        if self.done < self._total and time.monotonic() - self._told_s >= PROGRESS_EVERY_S:
-            self._told_s = time.monotonic()
+        if self.done < self._total and time.monotonic() - self._printed_at_s >= PROGRESS_EVERY_S:
+            self._printed_at_s = time.monotonic()
             streams.say(f"note: {self}")
 
     def __str__(self) -> str:
@@ -57,7 +57,7 @@ class _Progress:
 
 def keys_text(count: int) -> str:
     """Return a number of keys for a sentence."""
-    return f"{count:,} key{'s' * (count != 1)}"
+    return "1 key" if count == 1 else f"{count:,} keys"
 
 
 def export(client: Client, prefix: bytes, revision: int | None) -> None:
@@ -146,9 +146,8 @@ def _write(client: Client, puts: list[Put]) -> None:
         raise OutcomeUnknown(f"{progress}, and perhaps up to {OPERATIONS_MAX} more; {advice}: {error}") from error
     except ZraftError as error:
         stopped = ZraftError(f"{progress}; {advice}. For the rest: {error}")
-        is_partial = (
-            isinstance(error, Unavailable) and progress.done
-        )  # Its exit code promises that nothing was changed.
+        # The exit code of `Unavailable` promises that nothing was changed, which is wrong after the first batch.
+        is_partial = isinstance(error, Unavailable) and progress.done
         stopped.exit_code = OutcomeUnknown.exit_code if is_partial else error.exit_code
         raise stopped from error
 

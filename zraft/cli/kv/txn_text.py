@@ -25,7 +25,7 @@ from zraft.machines.kv.commands import OPERATIONS_MAX, Field, Range
 from zraft.text import fit
 
 PARTS = ("compares:", "success requests (get, put, del):", "failure requests (get, put, del):")
-"""What a terminal is asked for."""
+"""The titles of the three parts, which are shown to a user who types at a terminal."""
 TEXT_BYTES_MAX = 4 * (12 << 20)
 """The largest transaction that a node takes, with an escape of four characters for each byte."""
 _TOO_LONG = (
@@ -47,6 +47,7 @@ _CONTROLS = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "
 _QUOTED_WORD = r""""(?:[^"\\]++|\\.)*+"|'[^']*'"""
 _WORD = re.compile(rf"(?:{_QUOTED_WORD})(?!\S)|\S+", re.ASCII)
 _WITH_VALUE = {"--lease", "--rev", "--limit", "--sort-by", "--order", "--consistency"}
+"""The options that take a value. All others are flags."""
 _BOOLEANS = {
     **dict.fromkeys(("1", "t", "T", "true", "True", "TRUE"), True),
     **dict.fromkeys(("0", "f", "F", "false", "False", "FALSE"), False),
@@ -68,15 +69,16 @@ _ORDERS = {
 
 
 def parts(file: BinaryIO) -> list[list[str]]:
-    """Return the lines of the three parts. The input may end after any line of the second or third one.
+    """Return the lines of the three parts. The input may end after any line of the second or third part.
 
-    But writes after an empty second part must be ended by their empty line: more often, one empty line was meant.
+    There is one exception. If the second part is empty and the third one writes, the third must end with its empty
+    line. Otherwise the user has more likely typed two empty lines after the conditions by mistake.
     """
     found: list[list[str]] = [[]]
-    left = TEXT_BYTES_MAX
-    while len(found) <= len(PARTS) and (raw := file.readline(left + 1)):
-        line = _line(raw, left)
-        left -= len(raw)
+    bytes_left = TEXT_BYTES_MAX
+    while len(found) <= len(PARTS) and (raw := file.readline(bytes_left + 1)):
+        line = _line(raw, bytes_left)
+        bytes_left -= len(raw)
         if not line.strip():
             found.append([])
         elif len(found[-1]) < OPERATIONS_MAX:
@@ -91,7 +93,7 @@ def parts(file: BinaryIO) -> list[list[str]]:
             " remove one of them, or end the third part with an empty line too if that is meant"
         )
     if len(found) > len(PARTS):
-        _check_rest(file, left)
+        _check_rest(file, bytes_left)
     return [*found, []][: len(PARTS)]
 
 
@@ -189,33 +191,35 @@ def _arguments(line: str) -> tuple[list[bytes], dict[str, str]]:
     """Return the words of a line without their quotes, and the options. A quoted word is never an option."""
     words: list[bytes] = []
     options: dict[str, str] = {}
-    dashed: list[str] = []
+    single_dash_words: list[str] = []
     found = [word[0] for word in islice(_WORD.finditer(line), _WORDS_MAX + 1)]
     if len(found) > _WORDS_MAX:
         raise ValueError("too many words (a value with blanks needs quotes)")
-    typed = iter(found)
-    for word in typed:
+    remaining = iter(found)
+    for word in remaining:
         name, equals, value = word.partition("=")
         if word == "--":
-            words += map(_word, typed)
+            words += map(_word, remaining)
         elif name in _WITH_VALUE:
-            options[name] = os.fsdecode(_word(value if equals else next(typed, "")))
+            options[name] = os.fsdecode(_word(value if equals else next(remaining, "")))
         elif not word.startswith("--"):
             words.append(_word(word))
-            dashed += [word] if word.startswith("-") else []
+            single_dash_words += [word] if word.startswith("-") else []
         elif (equals and value not in _BOOLEANS) or not any(name in known for known in _OPTIONS.values()):
             options[word] = ""
         elif _BOOLEANS.get(value, True):
             options[name] = ""
         else:
             options.pop(name, None)
-    if dashed and words[2:] and words[0] != b"put":  # As a range, `del -p app/` would delete the keys before app/.
-        raise ValueError(f"no such option: {dashed[0]} (if it is a key, put it in quotes)")
+    if (
+        single_dash_words and words[2:] and words[0] != b"put"
+    ):  # As a range, `del -p app/` would delete the keys before app/.
+        raise ValueError(f"no such option: {single_dash_words[0]} (if it is a key, put it in quotes)")
     return words, options
 
 
 def _word(typed: str) -> bytes:
-    """Return what a word stands for. Only a quote at its beginning is one, so JSON needs none around it."""
+    """Return the bytes of a word. Only a quote at its beginning counts as quoting, so JSON needs none around it."""
     if not typed.startswith(("'", '"')):
         return _raw(typed)
     if not re.fullmatch(_QUOTED_WORD, typed):
@@ -224,28 +228,30 @@ def _word(typed: str) -> bytes:
 
 
 def _step(words: list[bytes], options: dict[str, str]) -> Step:
+    """Return the operation for the words and options of a line; raise `ValueError` if they are wrong."""
     if len(words) not in (2, 3) or words[0] not in _OPTIONS:
         raise ValueError("not an operation")
     verb = words[0]
     key = words[1]
-    second = (*words, None)[2]
+    value_or_end = (*words, None)[2]
     if unknown := options.keys() - _OPTIONS[verb]:
         raise ValueError(f"no such option: {min(unknown)}")
     previous = "--prev-kv" in options
     if verb == b"put":
         keeps_value = "--ignore-value" in options
-        if (second is None) != keeps_value:
+        if (value_or_end is None) != keeps_value:
             raise ValueError("give either a value or --ignore-value")
         lease = None if re.fullmatch("0+", options.get("--lease", "0")) else lease_number(options["--lease"])
-        return Put(key, second or b"", lease, previous, keeps_value, "--ignore-lease" in options)
-    if (second is not None) + ("--prefix" in options) + ("--from-key" in options) > 1:
+        return Put(key, value_or_end or b"", lease, previous, keeps_value, "--ignore-lease" in options)
+    if (value_or_end is not None) + ("--prefix" in options) + ("--from-key" in options) > 1:
         raise ValueError("give one of END, --prefix and --from-key")
-    end = b"" if "--from-key" in options or second == b"\0" else second or None
+    end = b"" if "--from-key" in options or value_or_end == b"\0" else value_or_end or None
     key, end = span(key, end, prefix="--prefix" in options)
     return Delete(key, previous=previous, end=end) if verb == b"del" else _range(key, end, options)
 
 
 def _range(key: bytes, end: bytes | None, options: dict[str, str]) -> Range:
+    """Return the query of a ``get`` with these options."""
     revision = options.get("--rev", "0")
     limit = options.get("--limit", "0")
     field = options.get("--sort-by", "KEY").upper()

@@ -1,6 +1,8 @@
-"""``zraft monitor``: how a cluster is, what its nodes do, and what happened; or all their events as lines.
+"""``zraft monitor``: shows the health and the events of a cluster, on a live screen or as lines.
 
-On a terminal, `playback.show` draws the screen. Otherwise `printer.watch` prints each event as it arrives.
+On a terminal, `playback` starts the screen, for a live cluster or a recording. `interactive` is its loop over events
+and keys, and `controls` has the keys that inject faults. `layout` draws a frame, and `log_view` the Raft logs in it.
+Without a terminal, `printer` prints each event as it arrives.
 """
 
 import os
@@ -90,11 +92,11 @@ def monitor(
         )
     if record is not None and _is_screen() and is_standard_output(record):
         raise ConfigError("--record: standard output shows the screen; name a file or a pipe")
-    prints = line_printer(as_json=json) if plain or json or not _is_screen() else None
+    make_printer = line_printer(as_json=json) if plain or json or not _is_screen() else None
     only = node or []
     if replay is not None:
         _, names, arrivals = read(replay)
-        play(arrivals, names, Player(arrivals, speed=speed), None if once else prints, only=only, once=once)
+        play(arrivals, names, Player(arrivals, speed=speed), None if once else make_printer, only=only, once=once)
         return
     config = find_config(config_file) if once or since else wait_for_config(config_file)
     if config is None or (config := awaited(config)) is None:
@@ -106,10 +108,10 @@ def monitor(
         arrivals = past_of(config, since_ms(since))
         names = [each.id for each in config.nodes]
         player = Player(arrivals, speed=speed, skips_pauses=True)
-        play(arrivals, names, player, prints, only=only, counts_silence=False)
+        play(arrivals, names, player, make_printer, only=only, counts_silence=False)
     elif brief:
         _watch_lines(config_file, only, ChroniclePrinter, RECENT_MAX)
-    elif prints is None:
+    elif make_printer is None:
         _watch_screen(config_file, only, record)
     elif record is not None:
         raise ConfigError(
@@ -117,10 +119,11 @@ def monitor(
         )
     else:
         _advise_on_procfile(has_chosen_format=plain or json)
-        _watch_lines(config_file, only, lambda _, names: prints(max(map(len, names))), tail)
+        _watch_lines(config_file, only, lambda _, names: make_printer(max(map(len, names))), tail)
 
 
 def _advise_on_procfile(*, has_chosen_format: bool) -> None:
+    """Under honcho, suggest the options that keep the output short, unless the user has chosen a format."""
     if "HONCHO_PROCESS_NAME" in os.environ and not has_chosen_format:
         advice = "to see each fact once, write zraft cluster up --quiet and zraft monitor --brief in the Procfile"
         print(f"zraft: note: this prints every event of every node; {advice}", file=sys.stderr, flush=True)
@@ -144,7 +147,7 @@ def _nodes(config_file: Path | None, only: Sequence[NodeId]) -> tuple[Config, li
 def _watch_lines(
     config_file: Path | None, only: Sequence[NodeId], printer: Callable[[Config, list[NodeId]], EventPrinter], tail: int
 ) -> None:
-    """Print events; go on with the cluster that takes the place of another one."""
+    """Print events as lines. If the cluster is replaced by a new one, continue with that."""
     goes_on = True
     while goes_on:
         config, names = _nodes(config_file, only)
@@ -152,7 +155,7 @@ def _watch_lines(
 
 
 def _watch_screen(config_file: Path | None, only: Sequence[NodeId], record: Path | None) -> None:
-    """Show the screen; go on with the cluster that takes the place of another one."""
+    """Show the screen. If the cluster is replaced by a new one, continue with that."""
     with ExitStack() as stack:
         config, _ = _nodes(config_file, only)
         names = [each.id for each in config.nodes]
@@ -173,12 +176,12 @@ def wait_for_config(config_file: Path | None) -> Config | None:
     found = find_coming(config_file)
     if found is not None:
         return found
-    there, *checkout = places(config_file)
+    preferred, *checkout = places(config_file)
     or_else = "".join(f", or for the cluster of {path} to run" for path in checkout if path.exists())
     advice = ("" if is_named(config_file) else cluster_above()) or "zraft cluster up"
     with MonitorSignals() as signals:
         # After the handlers are installed: a program that reads this line may send a signal at once.
-        print(f"zraft: note: no cluster yet; waiting for {there}{or_else} ({advice})", file=sys.stderr, flush=True)
+        print(f"zraft: note: no cluster yet; waiting for {preferred}{or_else} ({advice})", file=sys.stderr, flush=True)
         poller = zmq.Poller()
         poller.register(signals.fd, zmq.POLLIN)
         while not signals.ended:

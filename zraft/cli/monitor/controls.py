@@ -1,4 +1,7 @@
-"""The keys of ``zraft monitor`` that act: faults for the chosen node, and steady writes. The screen never waits."""
+"""The keys of ``zraft monitor`` that act on the cluster: they inject faults, or start and stop a stream of writes.
+
+Each action runs in a thread, so that the screen never waits for it.
+"""
 
 from threading import Event, Thread
 
@@ -18,10 +21,11 @@ class Controls:
     def __init__(self, config: Config) -> None:
         self._config = config
         self.answer = ""
-        """What has become of the last key."""
+        """The result of the last action, for the screen."""
         self._is_write_error = False
         """Whether `answer` reports a failed write, so that the next successful one clears it."""
         self._stop_writing: Event | None = None
+        """The event that stops the writing thread; None while there is no such thread."""
 
     def close(self) -> None:
         """Stop writing."""
@@ -30,35 +34,36 @@ class Controls:
         self._stop_writing = None
 
     def line(self, scene: Scene, node: NodeRow | None) -> str:
-        """Return the keys that act now; empty if the cluster permits no faults."""
-        if not (own := faults.targets(self._config, is_supervised=scene.is_supervised)):
+        """Return the line that lists the keys for the selected `node`; empty if the cluster permits no faults."""
+        if not (targets := faults.targets(self._config, is_supervised=scene.is_supervised)):
             return ""
         writing = f"{WRITE_KEY} {'keep' if self._stop_writing is None else 'stop'} writing"
-        if node is None or node.name not in own:
+        if node is None or node.name not in targets:
             return f" {writing}  up/down: select a node to kill, stop, pause or isolate"
         keys = "  ".join(f"{each.key} {each.label}" for each in drill.offers(node, scene.groups, len(scene.nodes)))
         return f" {writing}  {node.name}: {keys}"
 
     def press(self, key: str, scene: Scene, node: NodeRow | None) -> None:
-        """Handle a key, if it is on offer."""
-        own = faults.targets(self._config, is_supervised=scene.is_supervised)
+        """Carry out the action of a key, if `line` offers it."""
+        targets = faults.targets(self._config, is_supervised=scene.is_supervised)
         if key == WRITE_KEY and self._stop_writing is not None:
             self.close()
-        elif key == WRITE_KEY and own:
+        elif key == WRITE_KEY and targets:
             self._stop_writing = Event()
             Thread(target=self._write, args=(self._stop_writing,), daemon=True).start()
-        elif node is not None and node.name in own:
+        elif node is not None and node.name in targets:
             for offer in (each for each in drill.offers(node, scene.groups, len(scene.nodes)) if each.key == key):
                 self._show(f"{offer.label} {node.name} ...")
-                Thread(target=self._harm, args=(offer.verb, node.name), daemon=True).start()
+                Thread(target=self._inject_fault, args=(offer.verb, node.name), daemon=True).start()
 
-    def _harm(self, verb: str, node: str) -> None:
+    def _inject_fault(self, verb: str, node: str) -> None:
         try:
             self._show(faults.carry_out(faults.load(self._config.path), verb, node))
         except ZraftError as error:
             self._show(f"not done: {error}")
 
     def _write(self, stop: Event) -> None:
+        """Write demo keys until `stop` is set."""
         from zraft.client.client import Client  # noqa: PLC0415 - the screen starts faster without it
 
         with Client(self._config) as client:

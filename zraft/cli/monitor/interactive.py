@@ -1,4 +1,8 @@
-"""The screen of ``zraft monitor`` as a program: takes events and keys, and draws."""
+"""The loop of the screen of ``zraft monitor``: it takes events and keys, and draws frames.
+
+Events update a `MonitorModel`, which gives a `Scene`: the state of the cluster at one moment. Keys update a `Look`: the
+view and the selection that the user has chosen. `layout.frame` turns both into lines.
+"""
 
 import math
 import time
@@ -34,9 +38,11 @@ ARRIVALS_MAX = 5_000
 """How many events one can step back while the screen is frozen."""
 _PAGE = 10
 _VIEWS = {"e": "entries", "l": "log", "v": "votes", "r": "raw", "?": "help"}
+"""The view that each key opens and closes."""
 _NO_STEPS = frozenset(("status", "log", LOGS))
 """Events at which a frozen screen does not stop."""
 _URGENT = frozenset(("role", "stopping", "process", "gone", "fault", LOGS))
+"""Kinds of events that are drawn at once, without waiting for the next refresh."""
 
 
 class MonitorApp:
@@ -72,10 +78,11 @@ class MonitorApp:
         self._model = self._new_model()
         self._look = Look()
         self._before_help = ""
+        """The view to which the user returns from the help."""
         self._arrivals: deque[Arrival] = deque(maxlen=ARRIVALS_MAX)
         self._frozen_at: int | None = None
         """How many of `_arrivals` the frozen screen shows; None if it is not frozen."""
-        self._still: Scene | None = None
+        self._frozen_scene: Scene | None = None
         """What the frozen screen shows."""
         self._raw: deque[tuple[int, Event]] = deque(maxlen=TEXTS_MAX)
         """The events for the view of all events, each with the time at which it happened."""
@@ -128,15 +135,20 @@ class MonitorApp:
         elif look.view == "log" and key == "escape" and look.wanted:
             self._look = look._replace(wanted="", back=0)
         else:
-            self._obey(key)
+            self._handle_command_key(key)
         self._draw_at = -math.inf
 
-    def _obey(self, key: str) -> None:
+    def _handle_command_key(self, key: str) -> None:
+        """Handle a key that does not belong to the filter of the log view."""
         look = self._look
         if key == "q":
             self._quits = True
         elif key in _VIEWS:
-            view = (self._before_help if key == "?" else "") if look.view == _VIEWS[key] else _VIEWS[key]
+            is_open = look.view == _VIEWS[key]
+            if is_open:
+                view = self._before_help if key == "?" else ""
+            else:
+                view = _VIEWS[key]
             self._before_help = look.view
             self._look = look._replace(view=view, back=0)
             if view == "raw":
@@ -173,7 +185,7 @@ class MonitorApp:
         return scene.rows[self._look.chosen] if 0 <= self._look.chosen < len(scene.rows) else None
 
     def _scene(self) -> Scene:
-        return self._still or self._model.scene(*self._feed.now())
+        return self._frozen_scene or self._model.scene(*self._feed.now())
 
     def _scene_after(self, count: int) -> Scene:
         """Return the scene after the first `count` of the arrivals that are kept."""
@@ -188,11 +200,16 @@ class MonitorApp:
         now_ms = _real_ms()
         if now_ms >= self._draw_at:
             self._screen.draw(self.lines(*self._screen.size))
-            self._drawn_at, self._draw_at = now_ms, now_ms + min(self._refresh_ms, self._refresh_ms_max)
+            self._drawn_at = now_ms
+            self._draw_at = now_ms + min(self._refresh_ms, self._refresh_ms_max)
 
     @property
     def _refresh_ms_max(self) -> float:
-        """Each frame renews the wish for the logs, so it must come in time."""
+        """The longest time between two frames.
+
+        In the view of the Raft logs, each frame renews a request for them, which expires after `WANTED_S`. So the limit
+        is half of that.
+        """
         return WANTED_S * 500 if self._look.view == "entries" else math.inf
 
     # -- keys ----------------------------------------------------------------------------------------------------------
@@ -202,7 +219,7 @@ class MonitorApp:
             self.press(key)
 
     def _move(self, key: str) -> None:
-        """Choose another node; in a view with text, go back in it."""
+        """Select another node, or scroll in a view with text."""
         look = self._look
         if look.view in ("", "votes", "entries") and key in ("up", "down"):
             chosen = look.chosen + (1 if key == "down" else -1)
@@ -213,7 +230,7 @@ class MonitorApp:
         self._look = look._replace(back=max(0, look.back + (lines if newest_is_below else -lines)))
 
     def _choose_entry(self, step: int) -> None:
-        """Choose the next box to the left or right; at first, the newest one of the chosen node."""
+        """Select the next log entry to the left or right; at first, the newest one of the selected node."""
         look = self._look._replace(chosen=max(0, self._look.chosen))
         grid = self._scene().logs
         shown = [index for index in shown_columns(grid, self._screen.size.columns) if index is not None]
@@ -224,7 +241,7 @@ class MonitorApp:
 
     def _freeze(self, *, frozen: bool) -> None:
         self._feed.freeze(frozen=frozen)
-        self._still = self._scene() if frozen else None
+        self._frozen_scene = self._scene() if frozen else None
         self._frozen_at = len(self._arrivals) if frozen else None
         self._look = self._look._replace(note="FROZEN" if frozen else "")
 
@@ -244,7 +261,7 @@ class MonitorApp:
             self._frozen_at = at
             is_step = self._arrivals[at - 1].event.kind not in _NO_STEPS
         if self._frozen_at:
-            self._still = self._scene_after(self._frozen_at)
+            self._frozen_scene = self._scene_after(self._frozen_at)
 
     # -- events --------------------------------------------------------------------------------------------------------
 
@@ -267,6 +284,7 @@ class MonitorApp:
         self._raw.append((happened_ms(event, body), event))
 
     def _texts(self, scene: Scene) -> list[str]:
+        """Return the lines for the view of all events or of the nodes' log messages; none for other views."""
         width = max(map(len, self._nodes), default=0)
         if self._look.view == "raw":
             ordered = sorted(self._raw, key=lambda each: each[0])

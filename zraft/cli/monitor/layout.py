@@ -1,8 +1,10 @@
 """The screen of ``zraft monitor``: draws a `Scene` as lines of text.
 
 The first line says whether the cluster is well, in words. Below are one line for each node, and one for each thing
-that happened. A pane at the bottom follows the output of scripts. A large terminal also shows the last election, who
-reaches whom, or the last output of a leader script that fails.
+that happened. A pane at the bottom follows the output of the job and its hooks. A large terminal also shows the last
+election, the sides of a partition, or the last output of a job that fails.
+
+Throughout, `columns` is the width of the screen, and `room` is the number of lines that a part of it may take.
 """
 
 import time
@@ -30,8 +32,10 @@ from zraft.wire.event_types import (
 )
 from zraft.wording import for_display, log_line_for_display, timeline_for_display
 
-WIDE, TALL = 100, 32
-"""From so many columns and lines on, the screen shows more."""
+WIDE = 100
+"""From this width on, the table has more columns."""
+TALL = 32
+"""From about this height on, the screen explains the present state."""
 KEYS = " q quit  Enter one node  e entries  l log  v votes  r raw  Space freeze  ? help"
 FILTER_KEYS = " type a text  Enter keep the filter  Esc drop it"
 HELP = (
@@ -79,11 +83,11 @@ class Look(NamedTuple):
     view: str = ""
     """``node``, ``entries``, ``log``, ``votes``, ``raw`` or ``help``; empty for what happened."""
     chosen: int = -1
-    """Place of the chosen node; -1 for none."""
+    """The row number of the selected node; -1 for none."""
     back: int = 0
-    """How many lines the lower part has gone back."""
+    """How many lines the user has scrolled the lower part."""
     note: str = ""
-    """Stands beside the clock, for example that the screen is frozen."""
+    """The text beside the clock, for example that the screen is frozen."""
     entry: int = 0
     """The index of the chosen log entry; 0 for none."""
     controls: tuple[str, ...] = ()
@@ -95,7 +99,7 @@ class Look(NamedTuple):
 
 
 class _Style:
-    """Colours, or none."""
+    """Paints a text in a style, or leaves it unchanged on a screen without colours."""
 
     def __init__(self, *, colour: bool) -> None:
         self._colour = colour
@@ -135,20 +139,23 @@ def exact_clock(wall_ms: int) -> str:
 
 
 def _verdict(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
+    """Return the top lines: the health of the cluster, the advice, and the clock at the end of the last line."""
     verdict = scene.verdict
     first, *more = wrap(one_line(f"{verdict.level}  {verdict.text}"), columns, subsequent_indent="     ") or [""]
-    right = f"{look.note}  {clock(scene.wall_ms)} UTC".lstrip()
-    room = max(10, columns - len(right) - 6)
+    clock_text = f"{look.note}  {clock(scene.wall_ms)} UTC".lstrip()
+    width_beside_clock = max(10, columns - len(clock_text) - 6)
     *statements, closing = [one_line(line).strip() for line in verdict.lines()[1:]] or [""]
-    advice = [row for statement in statements for row in _statement_rows(statement, max(room, columns - 5))]
-    *before, last = [*advice, *_statement_rows(closing, room)]
+    advice = [
+        row for statement in statements for row in _statement_rows(statement, max(width_beside_clock, columns - 5))
+    ]
+    *before, last = [*advice, *_statement_rows(closing, width_beside_clock)]
     level = first[: len(verdict.level)]
     rest = first[len(verdict.level) :]
     return [
         style(level, _STYLES[verdict.level]) + fit(rest, max(0, columns - len(level))),
         *(fit(line, columns) for line in more),
         *(fit(f"     {line}", columns) for line in before),
-        fit(f"     {fit(last, room):<{room}} {right}", columns),
+        fit(f"     {fit(last, width_beside_clock):<{width_beside_clock}} {clock_text}", columns),
     ]
 
 
@@ -175,7 +182,9 @@ def _table(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
 def _store(scene: Scene, columns: int, style: _Style) -> list[str]:
     """Return the line with the size of the store, if it is known."""
     use = StoreUse.of(node.status for node in scene.nodes)
-    return [] if use is None else [style(fit(f"  store: {use}", columns), "warning" if use.is_nearly_full else "")]
+    if use is None:
+        return []
+    return [style(fit(f"  store: {use}", columns), "warning" if use.is_nearly_full else "")]
 
 
 def _machines(scene: Scene, columns: int) -> list[str]:
@@ -282,22 +291,25 @@ def _wrapped(text: str, columns: int) -> list[str]:
 
 
 def _overview(scene: Scene, look: Look, columns: int, room: int, style: _Style) -> list[str]:
-    """Return what happened; on a tall screen what explains the present state; and on the first screen the pane."""
-    extra = ["", *_explanation(scene)] if room >= TALL - 12 else []
-    height = min(max(_PANE_MIN, int(room * _PANE_SHARE)), room - _HAPPENED_MIN)
-    if scene.lines is None or look.view == "entries" or height <= 1:
-        return _happened(scene, look, columns, room, extra=extra, style=style)
+    """Return the default view: the timeline, an `_explanation` if the screen is tall, and the pane with output.
+
+    There is no pane in the view of the Raft logs, or if the screen is too small.
+    """
+    explanation = ["", *_explanation(scene)] if room >= TALL - 12 else []
+    pane_height = min(max(_PANE_MIN, int(room * _PANE_SHARE)), room - _HAPPENED_MIN)
+    if scene.lines is None or look.view == "entries" or pane_height <= 1:
+        return _happened(scene, look, columns, room, extra=explanation, style=style)
     if scene.lines.has_scripts and not scene.lines.output:
-        height = _EMPTY_PANE
-    above = _happened(scene, look, columns, room - height, extra=extra, style=style)
-    if room - len(above) > _PANE_MIN:
-        above.append("")
-    title, *lines = _pane(scene.lines, room - len(above) - 1)
-    return [*above, style(fit(title, columns), "header"), *(fit(line, columns) for line in lines)]
+        pane_height = _EMPTY_PANE
+    timeline = _happened(scene, look, columns, room - pane_height, extra=explanation, style=style)
+    if room - len(timeline) > _PANE_MIN:
+        timeline.append("")
+    title, *lines = _pane(scene.lines, room - len(timeline) - 1)
+    return [*timeline, style(fit(title, columns), "header"), *(fit(line, columns) for line in lines)]
 
 
 def _pane(lines: Lines, count: int) -> list[str]:
-    """Return a title and the newest `count` lines of the user's scripts, or of the log if there are no such scripts."""
+    """Return a title and the newest `count` lines of the job and its hooks, or of the nodes' log if there are none."""
     title = "JOB AND HOOK OUTPUT" if lines.has_scripts else "NODE LOGS"
     events = lines.output if lines.has_scripts else lines.log
     texts = [f"  {log_text(each, worded=log_line_for_display)}" for each in events[-count:]] or ["  no recent lines"]
@@ -346,7 +358,7 @@ def _lines_of(each: Happening, columns: int) -> list[str]:
 
 
 def _explanation(scene: Scene) -> list[str]:
-    """Return what explains the present state best: a failing script, a cut network, or the last elections."""
+    """Return what explains the present state best: a failing job, a partition, or the last elections."""
     failed = [node for node in scene.nodes if node.status and node.status.script and node.status.script.output]
     if scene.verdict.level is Level.FAILING and failed:
         node = min(failed, key=_age_of_run)
@@ -365,6 +377,7 @@ def _age_of_run(node: NodeRow) -> float:
 
 
 def _group(group: Sequence[str], scene: Scene) -> str:
+    """Return the line for one side of a partition."""
     count = f"{len(group)} of {len(scene.nodes)}"
     side = "majority" if len(group) >= scene.majority else "minority"
     then = "has quorum and keeps serving" if side == "majority" else "has no quorum"
@@ -372,16 +385,16 @@ def _group(group: Sequence[str], scene: Scene) -> str:
 
 
 def _votes(scene: Scene) -> list[str]:
-    """Return the last elections, or the one that goes on, and what it needs."""
+    """Return the last elections; without a leader, the election in progress and the votes that it needs."""
     if scene.verdict.level is not Level.NO_LEADER:
         shown = scene.elections[-_ELECTIONS_MAX:]
         return ["LAST ELECTIONS", *(_election(each.term, one, scene) for each in shown for one in each.candidacies)]
-    asks = [node.name for node in scene.nodes if node.mark == "?"]
+    candidates = [node.name for node in scene.nodes if node.mark == "?"]
     down = [node.name for node in scene.nodes if node.state in ("DOWN", "stopped", "paused", "FAILED")]
     newest = scene.elections[-1:] if scene.elections and scene.elections[-1].leader is None else []
     return [
         "ELECTION IN PROGRESS",
-        f"  candidates: {' '.join(asks) or '-'}   down: {' '.join(down) or '-'}",
+        f"  candidates: {' '.join(candidates) or '-'}   down: {' '.join(down) or '-'}",
         f"  quorum: {scene.majority} of {scene.voters} votes",
         *(_election(each.term, one, scene) for each in newest for one in each.candidacies),
     ]

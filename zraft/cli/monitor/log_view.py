@@ -1,4 +1,7 @@
-"""The view of ``zraft monitor`` with the logs side by side. Brackets say all that the colours do."""
+"""The view of ``zraft monitor`` that shows the Raft logs of all nodes, one row for each.
+
+Each entry is a *box* with its term. Its brackets show whether it is committed, so the view also works without colours.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -14,7 +17,7 @@ _COLOURS = 5
 
 
 def shown_columns(grid: LogGrid, columns: int) -> list[Index | None]:
-    """Return the indexes that fit a screen."""
+    """Return the log indexes that fit a screen of `columns`. None stands for a gap between them."""
     return grid.columns((columns - len(_head("", "", "", grid)) - _NOTE_WIDTH) // _box_width(grid))
 
 
@@ -35,6 +38,7 @@ def log_lines(grid: LogGrid, chosen: int, index: Index, columns: int, style: Cal
 
 
 def _head(mark: str, name: str, state: str, grid: LogGrid) -> str:
+    """Return the beginning of a row, before its boxes."""
     width = min(_NAME_WIDTH_MAX, max([4, *(len(row.node.name) for row in grid.rows)]))
     return f"{mark:1} {fit(one_line(name), width):<{width}} {fit(state, _STATE_WIDTH):<{_STATE_WIDTH}}"
 
@@ -53,10 +57,16 @@ def _ruler(indexes: Sequence[Index | None], width: int) -> str:
 
 
 def _box(row: LogRow, index: Index | None, width: int, style: Callable[[str, str], str], *, is_chosen: bool) -> str:
+    """Return the box of one entry; blanks if the node lacks it, and ``~`` for a gap."""
     box = row.boxes.get(index or 0)
     mark = ">" if is_chosen else " "
     if box is None:
         return f"{mark}{' ~' if index is None else '':<{width - 1}}"
-    left, right = "<>" if box.replaced else "[]" if box.entry.committed else "()"
+    if box.replaced:
+        left, right = "<>"
+    elif box.entry.committed:
+        left, right = "[]"
+    else:
+        left, right = "()"
     colour = f"{'filled' if box.entry.committed else 'hollow'} {box.entry.term % _COLOURS}"
     return mark + style(f"{left}{box.short_term:>{width - 3}}{right}", colour if row.node.is_up else "past")

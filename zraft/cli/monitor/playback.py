@@ -57,9 +57,9 @@ def show(
 
 
 def past_of(config: Config, begin_ms: int) -> list[Arrival]:
-    """Return what nodes and supervisor have recorded; raise NotFound if that is nothing since `begin_ms`.
+    """Return the events that nodes and supervisor have recorded; raise NotFound if there is none since `begin_ms`.
 
-    What they recorded before arrives at `begin_ms`, all at once: it tells how the cluster was then.
+    Earlier events all arrive at `begin_ms`, because they establish the state of the cluster at that time.
     """
     endpoints = {node.id: node.client for node in config.nodes}
     past = completed(
@@ -85,7 +85,11 @@ def play(
     once: bool = False,
     counts_silence: bool = True,
 ) -> None:
-    """Show recorded events on the screen; or print them, or with `once` the last frame, at once."""
+    """Replay recorded events.
+
+    With `once`, print only the last frame. With `prints`, which makes a printer, print all events as lines without
+    delay. Otherwise show them on the screen, at the speed of `player`.
+    """
     if once:
         model = MonitorModel(names, only=only, counts_silence=counts_silence)
         for arrival in arrivals:

@@ -61,7 +61,7 @@ class EventPrinter:
 
 
 class ChroniclePrinter(EventPrinter):
-    """Prints what happens, each thing once, for ``--brief``."""
+    """Prints the timeline for ``--brief``: each fact once, even if several nodes report it."""
 
     kinds = (*sorted(KINDS), "status")
 
@@ -101,7 +101,7 @@ def lost_notice(node: NodeId, count: int) -> str:
 
 
 def line_printer(*, as_json: bool) -> "Callable[[int], EventPrinter]":
-    """Return what makes a printer of lines, given the length of the longest node name."""
+    """Return a function that makes an `EventPrinter`, given the length of the longest node name."""
     if as_json:
         return lambda width: EventPrinter(event_as_json, lambda _: True)
     return lambda width: EventPrinter(lambda event: event_as_text(event, width), is_shown, lost_notice)
