@@ -1,7 +1,8 @@
 """How empty nodes that know only a DNS name bootstrap one cluster, or join the one that exists. No I/O.
 
-There are no requests for this. A node that waits shows its `Standing` in its answer to `Hello`, and reads those of the
-others in each `Lookup`. It shows only what it has stored.
+The protocol has no messages of its own. A waiting node publishes its state, a `Standing`, in its answer to `Hello`, and
+reads the states of the others in each `Lookup`. It publishes only what it has stored durably. A *pledge* is a node's
+promise to be an initial voter of one proposed cluster, and of no other. `expect` is the configured number of nodes.
 
 1. A node that hears of a cluster records its id, and never bootstraps one. It is an initial voter if it has pledged
    itself to just that cluster; otherwise it joins.
@@ -207,7 +208,8 @@ class Bootstrap:
         if listed[0] == me.node:
             cluster = f"{self._random_bits(64) or 1:016x}"  # On the wire, 0 means any cluster.
             self.identity = replace(me, pledge=Proposal(listed, me.given_up + 1, cluster))
-            self._pledged, self._give_up_at = {me.node}, now_ms + PATIENCE_MS
+            self._pledged = {me.node}
+            self._give_up_at = now_ms + PATIENCE_MS
         elif proposal is not None and proposal.initial_voters == listed:
             self.identity = replace(me, pledge=proposal)
 
@@ -220,6 +222,7 @@ class Bootstrap:
             self.identity = replace(self.identity, cluster=proposal.cluster)
 
     def _proposes(self) -> bool:
+        """Return whether this node has a proposal of its own open."""
         return self.identity.pledge is not None and self.identity.pledge.proposer == self.identity.node
 
     def _is_stranger(self, seen: Sighting) -> bool:
@@ -229,11 +232,12 @@ class Bootstrap:
         is_wanted = self._terms.cluster in (None, f"{seen.cluster_id:016x}")
         return seen.cluster_id != 0 and not (is_wanted and "discovery" in seen.hello)
 
-    # -- what people are told ------------------------------------------------------------------------------------------
+    # -- status messages -----------------------------------------------------------------------------------------------
 
     def _awaited(
         self, obstacle: str, listed: tuple[NodeId, ...], standings: dict[NodeId, Standing], now_ms: float
     ) -> str:
+        """Return what this node waits for, as the words that follow "waiting" in its status."""
         pledge = self.identity.pledge
         if pledge is None:
             return obstacle or f"for {listed[0]} to propose a cluster of {_some(listed)}"
@@ -258,7 +262,10 @@ def _standing_of(seen: Sighting) -> Standing | None:
 
 
 def _twins_in(lookup: Lookup) -> str:
-    """Return a node id that several processes use, and their addresses; empty if there is none. Each could pledge."""
+    """Return a node id that several processes use, with their addresses; empty if there is none.
+
+    That prevents a bootstrap, because each of the processes could pledge itself to another proposal.
+    """
     processes: dict[NodeId, dict[int, str]] = {}
     for address, each in sorted(lookup.answers.items()):
         if each is not None:
@@ -267,6 +274,7 @@ def _twins_in(lookup: Lookup) -> str:
 
 
 def _some(names: Iterable[str]) -> str:
+    """Return the first few names in order, and the number of the others."""
     ordered = sorted(names)
     more = f" and {len(ordered) - _NAMED_MAX} more" if len(ordered) > _NAMED_MAX else ""
     return ", ".join(ordered[:_NAMED_MAX]) + more

@@ -30,7 +30,7 @@ class Found(NamedTuple):
     members: tuple[NodeId, ...]
     limits: Limits
     staying: frozenset[NodeId] | None
-    """The members, and the other nodes that answer; None if no leader has said who the members are."""
+    """The members, and any other nodes that answer; None if no leader has confirmed the members."""
 
     def gone(self, nodes: Iterable[NodeId]) -> list[NodeId]:
         """Return those of `nodes` to which no connection is needed any more."""
@@ -110,12 +110,13 @@ def _described(sightings: Collection[Sighting]) -> Found:
 
 
 def _absence(lookup: Lookup, resolver: Resolver) -> str:
+    """Return why a lookup shows no cluster, with advice."""
     name = resolver.name
-    empty = [each for each in lookup.answers.values() if each is not None]
-    if empty:
+    empty_nodes = [each for each in lookup.answers.values() if each is not None]
+    if empty_nodes:
         return (
             f"the nodes at the name {name} have no cluster yet"
-            f"{waiting_for(min(empty, key=lambda each: each.node).hello)}"
+            f"{waiting_for(min(empty_nodes, key=lambda each: each.node).hello)}"
         )
     if lookup.obstacle:
         return f"a node at the name {name} {lookup.obstacle}; see zraft status on a node"
@@ -134,6 +135,7 @@ def waiting_for(hello: object) -> str:
 
 
 def _some(names: Collection[str]) -> str:
+    """Return the first few names in order, and the number of the others."""
     more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
     return ", ".join(sorted(names)[:_NAMED_MAX]) + more
 

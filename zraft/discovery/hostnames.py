@@ -8,15 +8,19 @@ from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
 
 Hosts = Mapping[NodeId, str]
-_DRAWN = re.compile("[0-9a-f]{8}")
+_RANDOM_ID = re.compile("[0-9a-f]{8}")
 _COMMAND = r"\bzraft [a-z][^;:]*"
+"""A zraft command within a message. It must keep its node ids, so that the user can copy it."""
 
 
 def hosts_of(statuses: Iterable[Status | None]) -> dict[NodeId, str]:
-    """Return the host name of each replica, even if unreachable; empty without DNS discovery. Its own report wins."""
+    """Return the host name of each replica, even an unreachable one; empty without DNS discovery.
+
+    What a replica reports of itself takes precedence over what others report of it.
+    """
     known = [each for each in statuses if each is not None and each.hosts]
-    heard = {node: host for each in known for node, host in each.hosts.items()}
-    return heard | {each.node: each.host for each in known}
+    reported_by_others = {node: host for each in known for node, host in each.hosts.items()}
+    return reported_by_others | {each.node: each.host for each in known}
 
 
 def telling(hosts: Hosts) -> dict[NodeId, str]:
@@ -27,7 +31,7 @@ def telling(hosts: Hosts) -> dict[NodeId, str]:
 
 def with_hosts(text: str, hosts: Hosts) -> str:
     """Return a text with ``HOST (ID)`` in place of each random id. A command of zraft and a path keep the id."""
-    if not (named := {node: host for node, host in telling(hosts).items() if _DRAWN.fullmatch(node)}):
+    if not (named := {node: host for node, host in telling(hosts).items() if _RANDOM_ID.fullmatch(node)}):
         return text
     ids = "|".join(map(re.escape, named))
     return re.sub(

@@ -12,7 +12,7 @@ _HOST = re.compile(r"[A-Za-z0-9._-]{1,253}")
 
 
 def is_node_id(value: object) -> bool:
-    """Return whether a value is a valid node id. Any program may answer at an address."""
+    """Return whether a value is a valid node id. This needs a check, because any program may answer at an address."""
     return isinstance(value, str) and _NODE_ID.fullmatch(value) is not None
 
 
@@ -61,7 +61,7 @@ class Lookup(msgspec.Struct, frozen=True):
     failure: str = ""
     """Why the DNS query has failed; then the addresses are those of the last query that succeeded."""
     obstacle: str = ""
-    """Why handshakes fail at some address, in words that follow the name of a node."""
+    """Why handshakes fail at some address, worded so that it can follow "a node" in a sentence."""
     refusal: str = ""
     """The message of `KeyRefused`, if no address lets this process in, and waiting will not help."""
     is_partial: bool = False

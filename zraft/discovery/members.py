@@ -1,4 +1,7 @@
-"""The endpoints of nodes that are discovered by DNS. They never change: `wire.names` has the current addresses."""
+"""The endpoints of nodes that are discovered by DNS.
+
+Such an endpoint names the node instead of an address, so it never changes. `wire.names` has the current addresses.
+"""
 
 from zraft.config import Config, Node
 from zraft.raft.types import Endpoints, NodeId
@@ -7,7 +10,8 @@ from zraft.wire.names import endpoint_of
 
 def endpoints_of(config: Config, node: NodeId) -> Endpoints:
     """Return the endpoints of a node, for a configuration with `discovery.dns`."""
-    name, port = config.discovery.dns, config.discovery.port
+    name = config.discovery.dns
+    port = config.discovery.port
     assert name is not None, "the nodes are listed"
     return Endpoints(*(endpoint_of(node, name, port + offset) for offset in range(3)))
 

@@ -1,8 +1,8 @@
 """Resolves the DNS name of a cluster, and asks each address which node answers there.
 
-Such a *lookup* takes time, so a thread does it: about once a second, as long as somebody wants to know. It tells
-`wire.names` where each node is, and the sockets of the process follow. The DNS query has a thread of its own, so a
-silent name server does not stop the polling of known addresses.
+Such a *lookup* takes time, so a thread does it: about once a second, as long as callers ask for the result. It
+tells `wire.names` where each node is, and the sockets of the process follow. The DNS query has a thread of its own, so
+a name server that does not answer does not stop the polling of known addresses.
 """
 
 import threading
@@ -30,8 +30,10 @@ from zraft.wire.waiting import IN, OUT, Source, wait
 
 EVERY_S = 1.0
 """The interval between the starts of two lookups."""
-HURRIED_EVERY_S, HURRY_S = 0.2, 10.0
-"""The shorter lookup interval while a node or answer is missing, and how long it applies after the last change."""
+HURRIED_EVERY_S = 0.2
+"""The shorter interval between lookups while a node or an answer is missing."""
+HURRY_S = 10.0
+"""How long after the last change that shorter interval applies."""
 IDLE_S = 3.0
 """How long the lookups go on when nobody asks for them."""
 RECENT_S = 2.0
@@ -40,8 +42,10 @@ LAST_ANSWERS_S = 0.1
 """How long the first lookup waits for more answers once a majority has answered. This delays a CLI command."""
 ADDRESSES_MAX = 64
 """The most addresses that the DNS name may have; each takes a connection."""
-REPEATS, REPEATS_S = 12, 0.2
-"""How often and how long a DNS query is repeated at once after addresses were replaced, to detect partial answers."""
+REPEATS = 12
+"""How often a DNS query is repeated at once after addresses were replaced, to detect partial answers."""
+REPEATS_S = 0.2
+"""The time after which no further repetition begins."""
 NO_ANSWER = "the name server does not answer"
 
 
@@ -119,6 +123,7 @@ class Resolver:
             thread.join()
 
     def _run(self, process: int) -> None:
+        """Make lookups until none is wanted any more; this is the thread of the process `process`."""
         halt_unless(process)
         try:
             with closing(_Questions(self.port + 1, self.keyring)) as questions:
@@ -147,6 +152,7 @@ class Resolver:
     def _publish(
         self, answers: dict[str, Sighting | None], failure: str, obstacle: str = "", refusal: str = ""
     ) -> Lookup:
+        """Make a lookup of these answers the newest one, and call the listeners."""
         self._place(answers)
         number = self.newest.number + 1 if self.newest else 1
         lookup = self.newest = Lookup(number, answers, failure, obstacle, refusal, self._dns.answers.are_partial)
@@ -157,9 +163,12 @@ class Resolver:
         return lookup
 
     def _place(self, answers: dict[str, Sighting | None]) -> None:
-        """Update each node's addresses in `names`: where it answers, or else where others say, or else where it was."""
+        """Update the addresses of each node in `places` and in `names`.
+
+        A node is where it has answered. Otherwise it is where other nodes report it, or else where it was before.
+        """
         places = {node: tuple(each for each in at if not answers.get(each)) for node, at in self.places.items()}
-        for node, address in _hearsay(answers).items():
+        for node, address in _reported_addresses(answers).items():
             if not any(each in answers for each in places.get(node, ())):
                 places[node] = (address,)
         found: dict[NodeId, tuple[str, ...]] = {}
@@ -190,8 +199,11 @@ def resolver_of(config: Config) -> Resolver:
     return resolver_at(config.discovery.dns, config.discovery.port, keyring_of(config))
 
 
-def _hearsay(answers: dict[str, Sighting | None]) -> dict[NodeId, str]:
-    """Return the members' addresses that other nodes report; the leader's win. Their name server may know more."""
+def _reported_addresses(answers: dict[str, Sighting | None]) -> dict[NodeId, str]:
+    """Return the addresses that nodes report for members, except those at which a node has answered.
+
+    The name server of another node may know more than ours. The leader's report takes precedence.
+    """
     told: dict[NodeId, str] = {}
     for sighting in sorted(filter(None, answers.values()), key=lambda each: (each.leads, each.node)):
         for node, endpoint in sighting.members.items():
@@ -202,6 +214,7 @@ def _hearsay(answers: dict[str, Sighting | None]) -> dict[NodeId, str]:
 
 
 def _outline(lookup: Lookup) -> object:
+    """Return the parts of a lookup that tell whether anything has changed since another one."""
     return lookup.failure, {at: each and (each.node, each.cluster_id) for at, each in lookup.answers.items()}
 
 
@@ -238,7 +251,11 @@ class _DnsQueries:
         self._asked_at = -inf
 
     def renew(self) -> str:
-        """Resolve the name again; return an error message, or "". A late answer serves the next call, if it is soon."""
+        """Resolve the name again; return an error message, or "" on success.
+
+        If the name server is slow, the query stays in flight. The next call uses its answer, unless that call comes
+        more than `IDLE_S` later.
+        """
         is_outdated = monotonic() > self._asked_at + IDLE_S
         if self._running is None or self._running[0] != this_process() or (self._running[2] and is_outdated):
             outcome: list[_Outcome] = []
@@ -261,6 +278,7 @@ class _DnsQueries:
         return ""
 
     def _run(self, outcome: list[_Outcome]) -> None:
+        """Query the name server, in a thread. Repeat that if the answer may be partial, to find out quickly."""
         until = monotonic() + REPEATS_S
         try:
             answers = [names.look_up(self._name)]
@@ -322,7 +340,11 @@ class _Questions:
         return ""
 
     def ask(self, addresses: Collection[str], question: Hello, *, is_first: bool) -> dict[str, Sighting | None]:
-        """Return which node answers at each address. A late answer to the last call counts, if no newer one comes."""
+        """Return which node answers at each address. A late answer to the last call counts, if no newer one comes.
+
+        `is_first` says that there is no recent lookup, so a caller may be waiting. The wait is then cut short once a
+        majority has answered, and is extended for a slow first answer.
+        """
         began = monotonic()
         self._connect(addresses, began)
         contacts = self._contacts.values()
