@@ -1,7 +1,8 @@
 """The bundled program ``zraft-floating-ip``, which keeps IP addresses on the leader. For Linux, with iproute2.
 
-The program is an ordinary hook, except for a pipe on which it reports. Each failover waits for its start, so
-this package loads only the standard library, `zraft.errors` and `zraft.system`.
+The program is an ordinary hook, except for a pipe on which it reports. While it runs as the leader hook, it is the
+*address holder*. Each failover waits for its start, so this package loads only the standard library, `zraft.errors` and
+`zraft.system`.
 
 1. `script`: the program, and why two hosts do not have an address at once. `commandline` reads its arguments.
 2. `holder`: adds, renews and announces the addresses; `address`: one address, its interface, and the calls of ``ip``.

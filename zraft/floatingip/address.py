@@ -17,7 +17,7 @@ Address = IPv4Interface | IPv6Interface
 LIFETIME_S = 1
 """How long the kernel keeps the address without a renewal. This is the shortest lifetime that it accepts."""
 ROUTE_METRIC = 65_535
-"""Of the route to a subnet that the interface lacks. Any route of the host itself goes before it."""
+"""The metric of the route that is added if the interface is not in the subnet. The host's own routes take priority."""
 _NAME = re.compile(r"[^\s/#\\'\"]{1,15}")
 """The name of an interface. ``ip -batch`` gives the excluded characters a meaning."""
 
@@ -39,13 +39,13 @@ class Interface(NamedTuple):
     is_up: bool
     """Whether the interface is up, and has a carrier."""
     mac: bytes
-    """Its Ethernet address; empty if it has no neighbours to tell, as in a tunnel."""
+    """Its Ethernet address; empty if it has none, as a tunnel, which then needs no announcements."""
     assigned: list[Assigned]
     is_loopback: bool = False
 
 
 class FloatingIp(NamedTuple):
-    """An address with its prefix length, and the name of its interface; empty to find that by the subnet."""
+    """An address with its prefix length, and the name of its interface. Without a name, the subnet chooses that."""
 
     address: Address
     interface: str = ""
@@ -65,9 +65,9 @@ class FloatingIp(NamedTuple):
             raise AddressError(problem, advice)
         ip = address.ip
         network = address.network
-        has_ends = network.prefixlen < network.max_prefixlen - 1  # RFC 3021: a /31 has two usable addresses.
+        has_reserved_ends = network.prefixlen < network.max_prefixlen - 1  # RFC 3021: a /31 has two usable addresses.
         ends = (network[0], network[-1]) if isinstance(address, IPv4Interface) else (network[0],)
-        if ip.is_multicast or ip.is_loopback or ip.is_unspecified or (has_ends and ip in ends):
+        if ip.is_multicast or ip.is_loopback or ip.is_unspecified or (has_reserved_ends and ip in ends):
             raise AddressError(
                 f"{address} is reserved, and no host can have it", "choose a free address of your subnet"
             )
@@ -78,11 +78,11 @@ class FloatingIp(NamedTuple):
 
     @property
     def assigned(self) -> Address:
-        """The address as the interface gets it.
+        """The address in the form in which it is added to the interface: an IPv4 address as /32.
 
-        IPv4 has no prefix there. Of the addresses with one prefix, the first is *primary*: it owns the route to the
-        subnet, and the others may be deleted with it. A floating IP must not take that part from the host's own
-        address. See `needs_prefix` for an interface without one.
+        Of the IPv4 addresses with one prefix, the first is *primary*: it owns the route to the subnet, and the others
+        may be deleted with it. A floating IP must not take that role from the host's own address. See `needs_prefix`
+        for an interface that has no address of its own in the subnet.
         """
         return IPv4Interface(self.address.ip) if isinstance(self.address, IPv4Interface) else self.address
 
@@ -98,7 +98,7 @@ class FloatingIp(NamedTuple):
         return self.address != self.assigned and not self.is_in_subnet(interface)
 
     def copies(self, interface: Interface) -> list[Assigned]:
-        """Return this address as an interface has it, with any prefix length."""
+        """Return the addresses of an interface that have this IP, with any prefix length."""
         return [each for each in interface.assigned if each.address.ip == self.address.ip]
 
     def is_on(self, interface: Interface | None) -> bool:
@@ -110,7 +110,7 @@ class FloatingIp(NamedTuple):
         return any(map(self._is_neighbour, interface.assigned))
 
     def precedes_own(self, interface: Interface) -> bool:
-        """Return whether this IPv4 address is listed before the host's own, since that was added again."""
+        """Return whether this IPv4 address is listed before the host's own, because that one was added again."""
         first = next((x for x in interface.assigned if x.address == self.assigned or self._is_neighbour(x)), None)
         is_first = first is not None and first.is_floating
         return is_first and isinstance(self.address, IPv4Interface) and self.is_in_subnet(interface)
@@ -120,6 +120,7 @@ class FloatingIp(NamedTuple):
         return max((x.address.network.prefixlen for x in interface.assigned if self._is_neighbour(x)), default=-1)
 
     def _is_neighbour(self, other: Assigned) -> bool:
+        """Return whether `other` is one of the host's own addresses, and its subnet contains this one."""
         ip = self.address.ip
         return ip in other.address.network and other.address.ip != ip and not other.is_floating
 
@@ -144,7 +145,7 @@ class FloatingIp(NamedTuple):
         raise error
 
     def why_own(self, interfaces: list[Interface]) -> str:
-        """Return where the host has the address for itself; empty if nowhere. A failover would not take that away."""
+        """Return a message if this is a permanent address of the host, which no failover would move; else empty."""
         own = [at.name for at in interfaces if not all(each.is_floating for each in self.copies(at))]
         return f"{self.address.ip} is this host's own address, on {own[0]}" if own else ""
 
@@ -190,7 +191,7 @@ def own_macs(interfaces: Iterable[Interface]) -> set[bytes]:
 
 
 def remove(addresses: Sequence[FloatingIp], *, expires: bool) -> dict[FloatingIp, str]:
-    """Remove the addresses wherever this script may have put them; return those that stay, each with the reason."""
+    """Remove the addresses wherever this program may have put them; return those that stay, each with the reason."""
     kept = {}
     for interface in read_interfaces():
         for floating in addresses:
@@ -225,6 +226,7 @@ def delete(address: Address, interface: str) -> None:
 
 
 def _interfaces(output: str) -> list[Interface]:
+    """Parse the JSON output of ``ip address show``."""
     return [
         Interface(
             name=link["ifname"],

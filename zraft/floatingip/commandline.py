@@ -10,28 +10,35 @@ ON_PATH = ("/usr/bin/env", PROGRAM)
 """How a configuration names the program."""
 EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")
 SETTING = "_ZRAFT_COMMAND"
-"""The variable in which a node passes the `user`, `cwd` and `env` of the command, and how that may end."""
+"""The variable in which a node passes the settings of the user's command: `user`, `cwd`, `env`, and how it may end."""
 STOP_SETTING = "_ZRAFT_STOP"
-"""The variable in which a node tells any script with ``sigterm: main`` how it is stopped, in the form of `SETTING`.
+"""The variable in which a node tells a hook with ``sigterm: main`` how it is stopped, in the form of `SETTING`.
 
-It is for a holder that a script starts by itself. That holder gets the stop signal alone, so it must pass it on.
+It is for an address holder that the user's hook starts by itself. Only that address holder gets the stop signal, so it
+must pass the signal on.
 """
 _PIECE = 100_000
-"""Linux refuses a variable of over 128 KiB (MAX_ARG_STRLEN). So a long `SETTING` goes on in numbered variables."""
+"""The most characters of `SETTING` in one variable. The rest continues in numbered variables.
+
+Linux refuses a variable of over 128 KiB (MAX_ARG_STRLEN).
+"""
 PREFIX = "floating-ip: "
-LEFT, NONE_LEFT = f"{PREFIX}the command has exited, but left process ", f"{PREFIX}those processes have ended"
-"""The lines from which the node learns that processes outlive the command. The first goes on with their ids."""
+"""Begins the program's own lines of output. A node of version 0.16 parses the following ones: see `reports`."""
+LEFT = f"{PREFIX}the command has exited, but left process "
+"""Reports that processes outlive the command. The line continues with their ids."""
+NONE_LEFT = f"{PREFIX}those processes have ended"
+"""Reports that the processes of `LEFT` have exited."""
 KILLED = f"{NONE_LEFT}: they were killed at the time limit"
 STARTED = f"{PREFIX}the command has pid "
 EXITED = f"{PREFIX}the addresses stay; the command has ended with exit code "
 SUCCEEDED = f"{PREFIX}the command has exited with 0 after "
-"""For a service. The line goes on with the milliseconds, and with `WITH_PROCESSES` if it has left any."""
+"""Reports the exit of a service. The milliseconds follow, and then `WITH_PROCESSES` if it has left any."""
 WITH_PROCESSES = ", and has left processes"
 CRASHED = f"{PREFIX}the command's daemon has crashed: "
 RUN_AGAIN = 75
-"""Exit code of a script that asks to be run again (EX_TEMPFAIL of sysexits)."""
+"""Exit code of a hook that asks to be run again (EX_TEMPFAIL of sysexits)."""
 CANNOT_RUN = (126, 127)
-"""Exit codes of a script that cannot be run at all. `on_failure` applies neither to these nor to `RUN_AGAIN`."""
+"""Exit codes of a hook that cannot be run at all. `on_failure` applies neither to these nor to `RUN_AGAIN`."""
 
 
 def said(words: str, line: str) -> str:
@@ -58,14 +65,14 @@ def _piece_name(number: int) -> str:
 
 
 class Call(NamedTuple):
-    """The arguments of the program."""
+    """The arguments of one call of the program."""
 
     addresses: tuple[str, ...]
     command: tuple[str, ...] = ()
     event: str = ""
-    """The event, if it follows the addresses. With a command, the node's four arguments belong to that."""
+    """The hook's event, which a node appends after the addresses. With a command, the node's arguments go to that."""
     expires: bool = True
-    """False for ``--oneshot``."""
+    """Whether the addresses have a lifetime, and need renewals; False for ``--oneshot``."""
     program: tuple[str, ...] = ON_PATH
 
     @classmethod
@@ -80,8 +87,13 @@ class Call(NamedTuple):
     @classmethod
     def of(cls, run: Sequence[str]) -> "Call | None":
         """Return the call in the ``run`` of a hook; None if that is another program."""
-        length = 2 if tuple(run[:2]) == ON_PATH else 1 if run and os.path.basename(run[0]) == PROGRAM else 0
-        return cls.parse(run[length:], tuple(run[:length])) if length else None
+        if tuple(run[:2]) == ON_PATH:
+            program_words = 2
+        elif run and os.path.basename(run[0]) == PROGRAM:
+            program_words = 1
+        else:
+            program_words = 0
+        return cls.parse(run[program_words:], tuple(run[:program_words])) if program_words else None
 
     @property
     def ips(self) -> tuple[str, ...]:
@@ -91,11 +103,15 @@ class Call(NamedTuple):
     @property
     def run(self) -> tuple[str, ...]:
         """The ``run`` of a hook that makes this call."""
-        end = ("--", *self.command) if self.command else (self.event,) if self.event else ()
+        if self.command:
+            end = ("--", *self.command)
+        else:
+            end = (self.event,) if self.event else ()
         return (*self.program, *(() if self.expires else ("--oneshot",)), *self.addresses, *end)
 
 
 def _usual(text: str) -> str:
+    """Return an IP address in its canonical spelling; any other text unchanged."""
     try:
         return str(ip_address(text))
     except ValueError:

@@ -13,14 +13,16 @@ FREE_WITHIN_S = 2.5
 """How long to wait for another host to lose an address: longer than its lifetime can last."""
 LINK_DOWN_S = 2.0
 """How long an interface may be down, as in a restart of the network service, before another node should take over."""
-FIRST_ANNOUNCEMENTS, ANNOUNCE_EVERY = 6, 20
-"""The first renewals announce the addresses, and later every twentieth does: neighbours may have been cut off."""
+FIRST_ANNOUNCEMENTS = 6
+"""How many renewals in a row announce the addresses to the neighbours at first."""
+ANNOUNCE_EVERY = 20
+"""Later, one in so many renewals announces them, because a neighbour may have been unreachable."""
 
 
 class Holder:
-    """The addresses of one run. Raises `ZraftError` if this host cannot hold them now.
+    """Holds the addresses during one run of the job. Raises `ZraftError` if this host cannot hold them now.
 
-    `say` and `warn` get lines for the log.
+    `say` and `warn` get lines for the log. With `expires`, the addresses get a short lifetime, and must be renewed.
     """
 
     def __init__(
@@ -35,11 +37,17 @@ class Holder:
         self._places = {each.fitted_to(interface): interface for each, interface in chosen.items()}
         """The interface of each address, as it was at the start or at its last change that matters."""
         self._prefixed = {each for each, at in self._places.items() if expires and self._takes_prefix(each, at)}
+        """The IPv4 addresses that are added with their prefix instead of as /32: see `FloatingIp.needs_prefix`."""
         self._renewals = 0
         self._usable_at = time.monotonic()
+        """When all addresses were last usable."""
 
     def _takes_prefix(self, floating: FloatingIp, interface: Interface) -> bool:
-        """Return whether an address gets its prefix. Its end must not take along one that DHCP has added since."""
+        """Return whether an address is added with its prefix, and prepare the interface for that.
+
+        It then becomes the primary address of its subnet. Its removal must not also delete an address that DHCP has
+        added since, so the kernel is told to promote secondary addresses.
+        """
         if not floating.needs_prefix(interface):
             return False
         try:
@@ -50,7 +58,10 @@ class Holder:
         return True
 
     def await_free(self, is_stopped: Callable[[float], bool]) -> bool:
-        """Wait until no other host answers for an address; return False if `is_stopped`, which waits, comes first."""
+        """Wait until no other host answers for an address; return False if the program is stopped first.
+
+        `is_stopped` waits for a stop signal for the given seconds. After `FREE_WITHIN_S`, the wait ends with a warning.
+        """
         until = time.monotonic() + FREE_WITHIN_S
         while doubt := self._doubt():
             if is_stopped(PROBE_WAIT_S):
@@ -61,6 +72,7 @@ class Holder:
         return not is_stopped(0)
 
     def _doubt(self) -> str:
+        """Probe the network; return why an address may not be free, or an empty text if all are."""
         try:
             taken = in_use({each.address.ip: at for each, at in self._places.items()}, self._own_macs)
         except OSError as error:  # IPv6 cannot send for a second after the link has come up.
@@ -116,6 +128,7 @@ class Holder:
         return ""
 
     def _read_and_renew(self) -> tuple[dict[str, Interface], str]:
+        """Add or renew all addresses; return the interfaces as they were just before, and the first error."""
         commands = [
             line
             for each, at in self._places.items()

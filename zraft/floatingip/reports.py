@@ -1,8 +1,8 @@
-"""What the holder of the addresses tells its node about the command, whose exit the guard cannot see.
+"""What the address holder tells its node about the user's command, whose exit the guard cannot see.
 
 A node asks for a channel by setting `CHANNEL`, and the keeper puts the descriptor of a pipe there. Each report is one
 of `zraft.hooks.guard.protocol.HOLDER_REPORTS`. Version 0.16 has no channel: its node reads sentences in the output, and
-its holder prints them. The package may be replaced under a running node, so these sentences must not change.
+its address holder prints them. The package may be replaced under a running node, so these sentences must not change.
 """
 
 import json
@@ -27,7 +27,7 @@ Report = Mapping[str, Any]
 
 
 class Sender:
-    """The holder's end of the channel. No program that the holder starts inherits it."""
+    """The address holder's end of the channel. No program that the address holder starts inherits it."""
 
     def __init__(self) -> None:
         number = os.environ.get(CHANNEL)

@@ -1,24 +1,26 @@
-"""The program ``zraft-floating-ip``; `HELP` has its use.
+"""The program ``zraft-floating-ip``; `HELP` has its use. As the leader hook, it is the *address holder*.
 
 Two hosts do not have an address at once:
 
-* The program removes the addresses before it exits, and the next leader script starts after that exit.
+* The program removes the addresses before it exits, and the next leader hook starts after that exit.
 * If the program alone is killed, the next leader starts at once. So the program first waits until no neighbour answers
-  for an address. The follower script of the old leader removes the addresses meanwhile.
+  for an address. The follower hook of the old leader removes the addresses meanwhile.
 * If all of zraft is killed, the kernel ends the lifetime of an address. It checks lifetimes at most once a second
   (``check_lifetime`` in net/ipv4/devinet.c), so that takes up to 2 s.
 
-The worst case is a holder that is cut off, and is killed at the last moment. From its last answered heartbeat, with
-the short limits, the address lasts 0.7 + 0.2 + 0.5 + 2 = 3.4 s: yield, grace, kill margin and kernel. The next leader
-starts after at least the script lease, 1.7 s, and then waits up to 2.5 s while the old host answers for the address.
-That is 4.2 s. With any limits, the lease covers the first three parts, and the 2.5 s cover the kernel. So the bound
-holds if the old host answers on the link of the address. If it cannot, and is also killed, the two may overlap by 2 s.
+The worst case is an address holder that is partitioned, and is killed at the last moment. Count from its last answered
+heartbeat, with the short limits. The address lasts 3.4 s: 0.7 s until the node gives the job up, 0.2 s of grace, 0.5 s
+of kill margin, and 2 s for the kernel. The next leader starts after at least the script lease, 1.7 s, and then waits up
+to 2.5 s while the old host answers for the address. That is 4.2 s. With any limits, the lease covers the first three
+parts, and the 2.5 s cover the kernel. So the bound holds if the old host answers on the link of the address. If it
+cannot, and is also killed, the two may overlap by 2 s.
 
 A stop grace does not change this bound. The addresses stay during a planned stop, but so does the lease, and after a
 fault the keeper or the guard kills this program as usual. The program also has its own timer for SIGKILL, in case both
 freeze. The keeper's SIGTERM sets that to the stop grace. At any end other than a planned stop, the keeper also sends
-SIGURG, which sets it to the short grace period. A holder without a stop grace ignores SIGURG, as any process does.
-A holder that a script starts by itself gets no SIGURG, so after a fault only the keeper or the guard kills it in time.
+SIGURG, which sets it to the short grace period. Without a stop grace, the program ignores SIGURG, as any process does.
+If the user's hook starts the program by itself, it gets no SIGURG, so after a fault only the keeper or the guard kills
+it in time.
 """
 
 import os
@@ -57,6 +59,7 @@ Options:
 
 See: zraft help floating-ip"""
 _FROM_KEEPER = signal.Signals(stop_setting().get("stop_signal", signal.SIGTERM))
+"""The signal with which the keeper stops this program."""
 _STOP = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, _FROM_KEEPER}
 
 
@@ -89,6 +92,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _follow(addresses: Sequence[FloatingIp], service: Service | None, *, expires: bool) -> int:
+    """Run as any hook but the leader hook: remove the addresses, and then become the command, if there is one."""
     try:
         kept = remove(addresses, expires=expires)
     except ZraftError as error:
@@ -104,6 +108,7 @@ def _follow(addresses: Sequence[FloatingIp], service: Service | None, *, expires
 
 
 def _lead(addresses: Sequence[FloatingIp], service: Service | None) -> int:
+    """Run as the leader hook: take the addresses, hold them until the end, and remove them."""
     has_stop_grace = service is not None and service.has_stop_grace
     signals = _signals(signal.SIGCHLD, signal.SIGURG) if has_stop_grace else _signals(signal.SIGCHLD)
     holder = Holder(addresses, _say, _warn, expires=True)
@@ -120,6 +125,7 @@ def _lead(addresses: Sequence[FloatingIp], service: Service | None) -> int:
 
 
 def _hold(holder: Holder, signals: SignalQueue) -> int:
+    """Renew the addresses until a stop signal; raise `ZraftError` if one cannot be held."""
     while not _is_stopped(signals, RENEW_EVERY_S):
         if trouble := holder.renew():
             raise ZraftError(trouble)
@@ -159,6 +165,7 @@ def _hold_for(service: Service, holder: Holder, signals: SignalQueue) -> int:
 
 
 def _add_once(addresses: Sequence[FloatingIp]) -> int:
+    """Run with ``--oneshot``: add the addresses without a lifetime, and announce them a few times."""
     signals = _signals()
     holder = Holder(addresses, _say, _warn, expires=False)
     holder.add()
@@ -170,11 +177,15 @@ def _add_once(addresses: Sequence[FloatingIp]) -> int:
 
 
 def _signals(*more: signal.Signals) -> SignalQueue:
-    """Block the signals that stop the program, also for ip: the guard signals all processes of the script."""
+    """Block the signals that stop the program, and return their queue.
+
+    The ``ip`` processes inherit the mask. They need it, because the guard signals all processes of the hook.
+    """
     return SignalQueue({each for each in _STOP if signal.getsignal(each) is not signal.SIG_IGN} | {*more})
 
 
 def _is_stopped(signals: SignalQueue, within_s: float) -> bool:
+    """Wait up to `within_s` for a stop signal; return whether one has come."""
     until = time.monotonic() + within_s
     while (received := signals.take(max(0.0, until - time.monotonic()))) is not None:
         if received.number in _STOP:

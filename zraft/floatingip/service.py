@@ -1,7 +1,7 @@
-"""The user's command behind the addresses, with all processes that it starts.
+"""The user's command that runs while this host holds the addresses, with all processes that it starts.
 
-The program keeps the node's user and variables, since it needs the node's rights. Only the command gets those of the
-hook: otherwise a user who may write an `env_file` could run code with these rights.
+The address holder keeps the node's user and variables, since it needs the node's rights. Only the command gets those of
+the hook: otherwise a user who may write an `env_file` could run code with these rights.
 """
 
 import json
@@ -30,7 +30,7 @@ _TIMEOUT_LINE = "floating-ip: the command timed out; if it needs more time, rais
 
 
 def stop_setting() -> dict[str, Any]:
-    """Return how the keeper stops a script that has started this program by itself; empty without ``sigterm: main``."""
+    """Return how the keeper stops a hook that has started this program by itself; empty without ``sigterm: main``."""
     setting: dict[str, Any] = json.loads(os.environ.get(STOP_SETTING) or "{}")
     return setting
 
@@ -42,19 +42,25 @@ class Service:
     """The exit code of the command, as a shell gives it; None while it runs."""
     _tree: ProcessTree
     _timeout_at = inf
+    """When the command times out. Like the other times here, it is in milliseconds of `boot_ms`."""
     _report_at = inf
+    """When to report the command's exit, and the processes that it has left."""
     _lingers_until = -inf
     """Until when the processes of a failed hook may exit by themselves."""
     _has_reported = False
+    """Whether leftover processes were reported, so that their end must be reported too."""
     _has_reported_crash = False
     _is_ending = False
+    """Whether `end` was called."""
     _is_terminated = False
+    """Whether the processes were told to stop, by `end` or at the timeout."""
 
     def __init__(self, command: Sequence[str], addresses: Sequence[str]) -> None:
         self._command = command
         self._addresses = addresses
         self._reports = Sender()
         self._setting = json.loads(setting_text(os.environ) or "{}")
+        """The settings of the command, from the node; empty outside a hook."""
         stop = self._setting or stop_setting()
         self._stop_signal: int = stop.get("stop_signal", signal.SIGTERM)
         self._grace_ms = int(os.environ.get("ZRAFT_GRACE_MS", GRACE_MS))
@@ -66,7 +72,7 @@ class Service:
         self._daemon_within_ms: int | None = self._setting.get("daemon_within_ms")
         """For a service, see `zraft.hooks.deciding.restart_policy`; None in other modes, and under version 0.15."""
         self._keeper = int(status_fields(os.getsid(0)).get("PPid", 0)) if "ZRAFT_HOOK_API" in os.environ else None
-        """The process of the node that ends this script. A script leads its own session."""
+        """The pid of the keeper; None outside a hook. A hook leads its own session, and its parent is the keeper."""
 
     def start(self) -> None:
         """Start the command as a child."""
@@ -96,12 +102,12 @@ class Service:
         """Report from here, so that the report comes before any output of the command."""
         try:
             if self._has_own_group:
-                os.setsid()  # As a script without addresses has.
+                os.setsid()  # A hook without addresses has its own session too.
             if self._setting:
                 self._reports.send({"kind": "started", "pid": os.getpid()})
             self.become(parent)
         finally:
-            os._exit(NOT_RUNNABLE)  # The keeper has gone. This copy of the holder must not continue.
+            os._exit(NOT_RUNNABLE)  # The keeper has gone. This copy of the address holder must not continue.
 
     def become(self, parent: int) -> NoReturn:
         """Replace this process by the command, which dies with `parent`."""
@@ -125,6 +131,7 @@ class Service:
             os._exit(code)
 
     def _environment(self, of_hook: dict[str, str] | None) -> dict[bytes, bytes]:
+        """Return the command's environment: the hook's variables with those of zraft, or else all of this process."""
         found = inherited_environment()
         if of_hook is not None:
             of_node = {name: text for name, text in found.items() if name.startswith(b"ZRAFT_")}
@@ -136,9 +143,10 @@ class Service:
         return sender == self._keeper
 
     def end(self, *, has_signal: bool = False, may_finish: bool = False) -> None:
-        """Signal the processes, unless they have just got a signal; `look` kills them after the grace period.
+        """Send the stop signal to the processes; `look` kills them after the grace period.
 
-        With `may_finish`, that is the job's stop grace, if it has one.
+        `has_signal` says that the sender of the address holder's own signal has also signalled its process group. With
+        `may_finish`, the grace period is the job's stop grace, if it has one.
         """
         if not self._is_ending:
             self._is_ending = True
@@ -162,7 +170,10 @@ class Service:
                 self._tree.terminate()
 
     def look(self) -> int | None:
-        """Collect the processes that have exited; return the exit code of the run if the command ends it."""
+        """Reap the processes that have exited, send the signals that are due, and report to the node.
+
+        Return the exit code of the run if the command has ended it, and None while the run continues.
+        """
         now = boot_ms()
         if (ended := self._tree.reap()) is not None and self.code is None:
             self.code = ended.code if ended.code >= 0 else 128 - ended.code
@@ -175,15 +186,15 @@ class Service:
                 print(_TIMEOUT_LINE, file=sys.stderr, flush=True)
                 self.code = TIMED_OUT
                 self._report_at = now + LEFT_AFTER_MS
-            self._terminate()  # As in any hook, a script that has failed keeps its result.
-        is_ignored = self._setting.get("may_fail") and self.code not in (RUN_AGAIN, *CANNOT_RUN)
+            self._terminate()  # As in any hook, a command that has failed keeps its result.
+        is_failure_ignored = self._setting.get("may_fail") and self.code not in (RUN_AGAIN, *CANNOT_RUN)
         if self.code and self.has_processes and not self._is_ending and self._setting.pop("reports_failure", False):
             self._reports.send({"kind": "exited", "exit_code": self.code})  # The run ends only with its last process.
             self._lingers_until = now + LINGER_MS
             self._timeout_at = inf
         if self._is_ending:
             return self.code
-        if self.code and not is_ignored:
+        if self.code and not is_failure_ignored:
             is_lingering = self.has_processes and now < self._lingers_until and not self._is_terminated
             return None if is_lingering else self.code
         if self._tree.exit is not None and self.code == 0 and self._daemon_within_ms is not None:

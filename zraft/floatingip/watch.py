@@ -18,25 +18,27 @@ from zraft.system.neighbours import in_use
 LOOK_EVERY_S = 1.0
 """The shortest time between two calls of ``ip``. A standby makes none while its interfaces do not change."""
 PROBE_EVERY_S = 3.0
+"""How often a node that has addresses asks the network whether another host has them too."""
 _AF_NETLINK = 16
 _CHANGES = 0x1 | 0x10 | 0x100
-"""RTMGRP_LINK, RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR of rtnetlink(7)."""
+"""The netlink groups that report changes: RTMGRP_LINK, RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR of rtnetlink(7)."""
 
 
 class Sight(NamedTuple):
-    """What a node has last seen. The addresses are without prefix lengths."""
+    """The state of the floating IPs on this host, as last seen. The addresses are without prefix lengths."""
 
     failure: str = ""
     """Why the host cannot hold the addresses; empty if it can."""
     here: tuple[str, ...] = ()
+    """The addresses that this host has."""
     contested: tuple[str, ...] = ()
     """The addresses that are here, and for which another host answers too."""
 
 
 class LinkJudge:
-    """Turns the interfaces of the host into a `Sight`. No I/O.
+    """Decides from the interfaces of the host which addresses are here, and whether it could hold them all. No I/O.
 
-    The first look decides alone. Later a failure must last `LINK_DOWN_S`, as for the leader script.
+    A failure at the first look counts at once. A later one counts only after `LINK_DOWN_S`, as in the address holder.
     """
 
     def __init__(self, call: Call) -> None:
@@ -44,11 +46,12 @@ class LinkJudge:
         self.failing_since = -inf
         """Since when the host cannot hold the addresses; infinite if it can."""
         self.held: dict[str, tuple[FloatingIp, Interface]] = {}
+        """The addresses that are here, by their text, each with its interface."""
         self._homes: dict[FloatingIp, str] = {}
         """The interface that was last seen in exactly the subnet of each address."""
 
     def look(self, interfaces: list[Interface], now_s: float) -> str:
-        """Record which addresses are here; return the failure that counts."""
+        """Record which addresses are here; return why the host cannot hold them, or "" if no failure counts."""
         try:
             addresses = dict(zip(self._call.ips, parse_all(self._call.addresses), strict=True))
             self.held = {text: (each, at) for text, each in addresses.items() for at in interfaces if each.is_on(at)}
@@ -60,7 +63,10 @@ class LinkJudge:
         return ""
 
     def _check_home(self, floating: FloatingIp, chosen: Interface) -> None:
-        """Raise `ZraftError` if only a wider subnet on another interface is left, where the clients are not."""
+        """Raise `ZraftError` if an address has lost its usual interface, and only a wider subnet on another one fits.
+
+        The clients are not on that other interface.
+        """
         found = floating.prefix_on(chosen)
         wanted = floating.address.network.prefixlen
         if found == wanted:
@@ -69,14 +75,14 @@ class LinkJudge:
             raise ZraftError(f"{self._homes[floating]} has lost its own address")
 
     def failed(self, error: Exception, now_s: float) -> str:
-        """Record a look that has failed; return the failure that counts, with no advice but to name the interface."""
+        """Record a look that has failed; return the failure if it counts by now, without an `AddressError`'s advice."""
         self.failing_since = min(self.failing_since, now_s)
         brief = error.problem if isinstance(error, AddressError) else str(error)
         return brief if now_s >= self.failing_since + LINK_DOWN_S else ""
 
 
 class LinkWatch:
-    """Keeps `sight` up to date in a thread, as long as the process lives: ``ip`` may wait for a lock of the kernel."""
+    """Keeps `sight` up to date as long as the process lives, in a thread, because ``ip`` may block in the kernel."""
 
     def __init__(self, call: Call) -> None:
         self.addresses = call.ips
@@ -108,6 +114,7 @@ class LinkWatch:
             self._look()
 
     def _look(self) -> None:
+        """Read the interfaces and update `sight`; probe for other hosts with the same addresses if that is due."""
         try:
             interfaces = read_interfaces()
         except (ZraftError, OSError) as error:
