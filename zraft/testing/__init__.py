@@ -1,4 +1,7 @@
-"""Tests a `Replicated` class without a cluster; see ``zraft help state-machines``. `node` is for the pytest plugin."""
+"""Tests a `Replicated` class without a cluster; see ``zraft help state-machines``.
+
+`inmemory` runs the class in the test's own process. `node` runs a real node, for the pytest plugin.
+"""
 
 from zraft.testing.inmemory import StateChanged, advance, machine
 

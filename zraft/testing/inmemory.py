@@ -86,7 +86,7 @@ class _Node:
             self._at = msgspec.structs.replace(self._at, time_ms=round(self._time_ms))
 
     def answer(self, method: Method, request: bytes) -> bytes:
-        """Carry out a call. A context of its own keeps ``self.at`` from the test's plain objects."""
+        """Carry out a call, in a context of its own, so that the test's plain objects do not see ``self.at``."""
         with self.changed:
             try:
                 return contextvars.Context().run(self._answer, method, request)
@@ -117,6 +117,7 @@ class _Node:
         return self._adapter.apply(request, self._at)
 
     def _restart(self, method: Method) -> None:
+        """After a command, save and restore the state, as a restart would. After a query, check that it is the same."""
         if not method.is_command:
             self._require_same(method)
             return
@@ -141,6 +142,7 @@ class _Node:
         return list(chunks.chunks_of(self._name, self._adapter))
 
     def _warn(self) -> None:
+        """Pass on a new warning of the adapter as a `UserWarning`."""
         if (text := self._adapter.flat_warning.text) and text != self._warned:
             self._warned = text
             warnings.warn(f"the machine {self._name} {text}", stacklevel=4)

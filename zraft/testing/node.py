@@ -18,7 +18,7 @@ _ID = "n1"
 
 
 class TestNode:
-    """A node that runs."""
+    """A running node, with a client for it."""
 
     __test__ = False
 
@@ -48,9 +48,9 @@ class TestNode:
 def running_node(machines: Iterable[str], timeout_s: float) -> Iterator[TestNode]:
     """Run a node with some classes, each ``[NAME=]module:Class``. No variable of the environment changes it."""
     with tempfile.TemporaryDirectory(prefix="zraft-") as place:
-        ends = {end: f"ipc://{place}/{end}" for end in ("peer", "client", "events")}
+        endpoints = {name: f"ipc://{place}/{name}" for name in ("peer", "client", "events")}
         path = Path(place, "cluster.yaml")
-        path.write_text(json.dumps({"nodes": [{"id": _ID, **ends}], "machines": _by_name(machines)}))
+        path.write_text(json.dumps({"nodes": [{"id": _ID, **endpoints}], "machines": _by_name(machines)}))
         child = ChildNode(load(path, env={}), _ID, timeout_s, resets=True)
         child.start()
         try:
@@ -62,6 +62,7 @@ def running_node(machines: Iterable[str], timeout_s: float) -> Iterator[TestNode
 
 
 def _by_name(machines: Iterable[str]) -> dict[str, str]:
+    """Return the class path of each ``[NAME=]module:Class`` by its name, which defaults to the class in lower case."""
     found = {}
     for each in machines:
         name, _, path = each.rstrip(",").rpartition("=")
