@@ -1,4 +1,12 @@
-"""zraft for frameworks. Each module needs the package of its name, which zraft does not install."""
+"""Adapters for frameworks. Each needs the package of its name, which zraft does not install.
+
+* `apscheduler` runs an APScheduler in one process at a time. `job_stores` decides which runs may start, `due_jobs`
+  hands them to the executors, and `job_runs` records them in the cluster.
+* `celery` is a scheduler for Celery beat with warm standbys.
+* `limits` is a storage for rate limits.
+
+They share two modules: `rounds` decides when a failing scheduler hands over, and `key_names` turns names into keys.
+"""
 
 import importlib
 from typing import TYPE_CHECKING, Any
@@ -9,6 +17,7 @@ if TYPE_CHECKING:
     from zraft.contrib.limits import ZraftStorage as ZraftStorage
 
 _HOMES = {"run_as_singleton": "apscheduler", "Scheduler": "celery", "ZraftStorage": "limits"}
+"""The module that defines each public name."""
 
 
 def __getattr__(name: str) -> Any:

@@ -1,11 +1,12 @@
 """A scheduler for Celery beat with warm standbys: ``celery beat -S zraft.contrib.celery:Scheduler``.
 
-A singleton chooses the beat that sends. It stores the time of each run before it sends the task, on the condition that
-nobody else has stored one meanwhile. So no run is sent twice, and a beat that dies between the two steps skips one.
+The beats queue for a singleton, and only the lock holder sends tasks. It stores the time of each run before it sends
+the task, on the condition that no other beat has stored one meanwhile. So no run is sent twice, and a beat that exits
+between the two steps skips one.
 
 A beat that cannot reach its broker gives up its lock, by the rule of `rounds`. It connects before it stores a run, so
 the next beat sends that run. A send that fails later may have reached the broker. That run is skipped, and so the beat
-gives way at once.
+hands over at once.
 
 The settings ``zraft_config`` and ``zraft_beat_name`` of the app replace ZRAFT_CONFIG and the name ``celery-beat.APP``.
 """
@@ -37,18 +38,22 @@ LOOK_S = 1.0
 BROKER_TIMEOUT_S = 5.0
 """How long the broker may be silent, unless ``broker_transport_options`` has its own timeouts."""
 _TIMEOUTS = {"redis": ("socket_timeout", "socket_connect_timeout"), "amqp": ("read_timeout", "write_timeout")}
+"""The names of the timeout options, by the driver of the broker."""
 _COMPARE_EVERY = 3
 """After how many ticks a standby compares its schedule with that of the active beat."""
 _BUILT_IN = "celery.backend_cleanup"
+"""The entry that Celery adds to the schedule of every project."""
 _SUFFIX_BYTES = 40
-"""What the keys add to the beat's name at least: a lease, or ``.runs/`` and a hash."""
-_OF_THE_BROKER = (OperationalError, ChannelError, OSError)
-_OF_THE_ENTRY = (TypeError, ValueError, LookupError, EncodeError)
-"""Errors that an entry's arguments or options cause on each beat."""
+"""The room that a key needs after the beat's name: for the number of a lease, or for ``.runs/`` and a hash."""
+_BROKER_ERRORS = (OperationalError, ChannelError, OSError)
+_ENTRY_ERRORS = (TypeError, ValueError, LookupError, EncodeError)
+"""Errors that an entry's arguments or options cause. Every beat would get them, so a handover would not help."""
 _log = logging.getLogger("celery.beat")
 
 
 class _LastRun(msgspec.Struct):
+    """The stored value for one entry of the schedule: the time of its last run, and the number of its runs."""
+
     at: datetime
     count: int
 
@@ -65,6 +70,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
     """Sends the tasks of ``beat_schedule`` while this beat is the active one."""
 
     _job: Singleton | None = None
+    """The singleton that chooses the active beat; None until `setup_schedule`."""
 
     def setup_schedule(self) -> None:
         """Read the schedule, and join the queue of standby beats."""
@@ -73,13 +79,17 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         self.install_default_entries(self.schedule)
         self._client = Client(self.app.conf.get("zraft_config"))
         self._started = threading.Event()
+        """Set while this beat holds the lock."""
         self._loaded_for = 0
         """The fencing token under which the run times were read."""
         self._revisions: dict[str, int | None] = {}
+        """The revision of each entry's key when this beat last read or wrote it; None if the key is missing."""
         self._lock_name = key_for(self._client, "", self._name, spare_bytes=_SUFFIX_BYTES).decode()
         self._standby_ticks = 0
         self._mismatches = 0
+        """How many comparisons in a row found no entry in common with the active beat."""
         self._announced = 0
+        """The fencing token for which this beat has logged that it is active."""
         self._rounds = Rounds("beat")
         self._job = self._client.singleton(self._lock_name, self._started.set, self._started.clear, fast_handover=True)
         self._job._obstacle = self._rounds.obstacle
@@ -156,7 +166,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 self.apply_async(single, producer=producer, advance=False)
         except Exception as error:
             causes = _causes(error)
-            if isinstance(causes[-1], _OF_THE_ENTRY) and not any(isinstance(each, _OF_THE_BROKER) for each in causes):
+            if isinstance(causes[-1], _ENTRY_ERRORS) and not any(isinstance(each, _BROKER_ERRORS) for each in causes):
                 _log.exception("Message Error: %s", error)
                 return
             if _is_unsent(causes) and not (single.options["retry"] or self.app.conf.task_send_sent_event):
@@ -165,19 +175,24 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             raise _RunSkipped(f"{error}; the broker may have this run, so no beat repeats it") from error
 
     def _connect(self) -> None:
+        """Connect to the broker, trying each of its URLs once; raise `_CannotSend` if that fails."""
         try:
-            others = max(0, len(self.connection.alt) - 1)
-            self.connection.ensure_connection(max_retries=others, interval_start=0, interval_step=0)
+            retries = max(0, len(self.connection.alt) - 1)
+            self.connection.ensure_connection(max_retries=retries, interval_start=0, interval_step=0)
         except Exception as error:
             raise _CannotSend(f"{self.connection.as_uri()}: {error}") from error
 
     def _disconnect(self) -> None:
+        """Close the connection, and drop the cached properties that hold it, so that the next use connects again."""
         self.__dict__.pop("producer", None)
         if (connection := self.__dict__.pop("connection", None)) is not None:
             ignore_errors(connection, connection.release)
 
     def _compare_schedules(self) -> None:
-        """Warn once if the active beat has none of this beat's entries; it may need one round to store them."""
+        """Warn once if the active beat has none of this beat's entries.
+
+        The warning comes at the second mismatch in a row, since a new active beat needs one round to store its entries.
+        """
         self._standby_ticks += 1
         if self._standby_ticks % _COMPARE_EVERY or self._job is None or not self._job.was_standby:
             return
@@ -201,9 +216,9 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 self._client.close()
 
     def _load(self) -> None:
-        """Take the stored run times, and forget those of removed entries.
+        """Load the stored run times, and delete those of entries that the schedule no longer has.
 
-        A new entry counts from now on, for all beats.
+        An entry without a stored time is scheduled from now on, for all beats.
         """
         stored = {each.key: each for each in self._client.kv.list(self._key(""))}
         self._revisions = {}
@@ -212,9 +227,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             self._revisions[name] = None if found is None else found.mod_revision
             if found is None:
                 if entry.total_run_count or not self.app.conf.beat_schedule.get(name, {}).get("last_run_at"):
-                    entry.last_run_at = (
-                        entry.default_now()
-                    )  # Another release may have sent it, and a third forgotten it.
+                    # The entry may not be new: one release of the app may have sent it, and another deleted its key.
+                    entry.last_run_at = entry.default_now()
                 self._store(entry)
             else:
                 last = from_json(found.value, _LastRun)
@@ -225,6 +239,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         self.populate_heap()
 
     def _store(self, entry: Any) -> None:
+        """Store the last run of an entry; raise `Unavailable` if another beat has stored one since."""
         value = msgspec.json.encode(_LastRun(entry.last_run_at, entry.total_run_count))
         revision = self._client.kv.compare_and_set(self._key(entry.name), self._revisions[entry.name], value)
         if revision is None:
@@ -236,6 +251,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
 
 def _class_name(kind: str | type) -> str:
+    """Return the dotted name of a class, which may also be given as ``module:Class``."""
     return kind.replace(":", ".") if isinstance(kind, str) else f"{kind.__module__}.{kind.__name__}"
 
 
@@ -251,5 +267,5 @@ def _causes(error: BaseException | None) -> list[BaseException]:
 def _is_unsent(causes: list[BaseException]) -> bool:
     """Return whether the broker certainly lacks a task: the transport could not open its file or socket."""
     frames = traceback.walk_tb(causes[-1].__traceback__)
-    is_of_transport = any(each.f_globals["__name__"].startswith("kombu.transport.") for each, _ in frames)
-    return is_of_transport and isinstance(causes[-1], FileNotFoundError | NotADirectoryError)
+    is_from_transport = any(frame.f_globals["__name__"].startswith("kombu.transport.") for frame, _ in frames)
+    return is_from_transport and isinstance(causes[-1], FileNotFoundError | NotADirectoryError)

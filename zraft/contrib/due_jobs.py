@@ -14,14 +14,18 @@ from zraft.machines.kv.commands import KeyValue
 
 @dataclass(eq=False, repr=False)
 class DueJob(Job):  # type: ignore[misc]
-    """A job without the runs that are done, and with a `misfire_grace_time` of its own."""
+    """A proxy for a job that is due. It has only the runs that are not done yet, and its own `misfire_grace_time`."""
 
     job: Any
+    """The job of APScheduler, to which all other attributes are delegated."""
     run_times: list[datetime]
     """The executor gets this very list, so emptying the list cancels the runs."""
     key: bytes
+    """The key of the job's record in the cluster."""
     entry: KeyValue | None
+    """The entry of that key as it was read; None if it was missing."""
     record: LastRun
+    """The record to write for these runs."""
     begin: Callable[["DueJob"], bool] | None = None
     """Called when the job leaves the executor's queue; returns whether it may still run."""
     coalesce = False  # `run_times` is coalesced already.
@@ -44,7 +48,7 @@ class DueJob(Job):  # type: ignore[misc]
         return bool(iscoroutinefunction_partial(self.job.func))
 
     def excuse(self, delay_s: float) -> Self:
-        """Let a delay not count as a misfire."""
+        """Extend the `misfire_grace_time` by a delay that zraft has caused, unless it is unlimited; return self."""
         self.misfire_grace_time = self.job.misfire_grace_time and self.job.misfire_grace_time + delay_s
         return self
 
@@ -55,4 +59,5 @@ class DueJob(Job):  # type: ignore[misc]
         return self.job.func(*arguments, **options) if self._may_begin() else None
 
     def _may_begin(self) -> bool:
+        """Call `begin`, if there is one, and return whether the job may still run."""
         return self.begin is None or self.begin(self)

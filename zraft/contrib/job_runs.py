@@ -1,4 +1,7 @@
-"""The last run of each job of APScheduler, as a record in the cluster."""
+"""The last run of each job of APScheduler, as a record in the cluster.
+
+A record is the value of a key below ``NAME.runs/``. It tells the next lock holder which runs are done.
+"""
 
 import re
 import zlib
@@ -19,25 +22,35 @@ from zraft.wire.decoding import from_json
 KEPT_S = 86_400
 """How long a record outlasts the job's next run and its `misfire_grace_time`. So removed jobs are forgotten."""
 UNLIMITED_GRACE_S = 30 * 86_400
-"""What ``misfire_grace_time=None`` counts as for that."""
+"""What ``misfire_grace_time=None`` counts as in the TTL of a record."""
 RANDOM_ID = re.compile(r"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}")
-"""What APScheduler gives a job without an id."""
+"""Matches the id that APScheduler generates for a job that was given none."""
 ADDRESS = re.compile(r" at 0x\w+")
+"""Matches the memory address in a `repr`, which differs between processes."""
 _AT_START = timedelta(seconds=10)
+"""A one-off job counts as "run at the start" if its date is this close to the start of the process."""
 
 
 class LastRun(msgspec.Struct):
     """The record of a job. Version 0.12 writes neither `store` nor `arguments`."""
 
     at: datetime
+    """The scheduled time of the last run."""
     trigger: str
+    """The job's trigger, as `Records.trigger` describes it."""
     token: int
+    """The fencing token of the process that started the run."""
     store: str | None = None
+    """The alias of the job store."""
     arguments: int | None = None
+    """The job's `arguments_checksum`."""
 
 
 class Records:
-    """Names jobs alike in all processes, and reads and writes their records."""
+    """Gives each job the same name in all processes, and reads and writes the records of jobs.
+
+    `first_jobs` are the jobs that the scheduler has before it starts.
+    """
 
     def __init__(self, client: Client, name: str, first_jobs: list[Any]) -> None:
         self._client = client
@@ -47,9 +60,11 @@ class Records:
         self._at_start = {
             job.id for job in dated if job.trigger.run_date.microsecond and abs(job.trigger.run_date - now) < _AT_START
         }
-        """The jobs that each process schedules for about its own start."""
+        """The ids of the one-off jobs that each process schedules for about the time of its own start."""
         self._numbered: dict[str, tuple[str, int]] = {}
+        """The name of each job with a random id, by that id: a stem, and a number among the jobs with that stem."""
         self._taken: dict[str, set[int]] = {}
+        """The numbers in use, by stem."""
 
     def name(self, job: Any) -> str:
         """Return the name of a job in memory: its id, or else its function, its trigger and a number."""
@@ -59,7 +74,8 @@ class Records:
             arguments = ADDRESS.sub("", f"{job.args} {job.kwargs}") if isinstance(job.trigger, DateTrigger) else ""
             stem = f"{job.name}{arguments} {self.trigger(job)}"
             taken = self._taken.setdefault(stem, set())
-            number = next(each for each in count(0 if len(taken) in taken else len(taken)) if each not in taken)
+            first_candidate = 0 if len(taken) in taken else len(taken)
+            number = next(each for each in count(first_candidate) if each not in taken)
             taken.add(number)
             self._numbered[job.id] = stem, number
         return "{} {}".format(*self._numbered[job.id])
@@ -90,8 +106,8 @@ class Records:
         kv = self._client.kv
         ttl_s = UNLIMITED_GRACE_S + KEPT_S
         entries = kv.list(self._prefix)
-        lasting = [each for each in entries if not each.deadline_ms]
-        for write in [kv.submit_compare_and_set(each.key, each.value, each.value, ttl_s=ttl_s) for each in lasting]:
+        without_ttl = [each for each in entries if not each.deadline_ms]
+        for write in [kv.submit_compare_and_set(each.key, each.value, each.value, ttl_s=ttl_s) for each in without_ttl]:
             write.result()
         return {each.key: each for each in entries}
 
@@ -101,7 +117,8 @@ class Records:
 
     def write(self, key: bytes, entry: KeyValue | None, job: Any, run: LastRun) -> "Future[int | None]":
         """Submit a record, on the condition that `entry` is still the current one."""
-        until_next_s = ((run_after(job, run.at) or run.at) - run.at).total_seconds()
+        next_run = run_after(job, run.at) or run.at
+        until_next_s = (next_run - run.at).total_seconds()
         ttl_s = min(until_next_s + (job.misfire_grace_time or UNLIMITED_GRACE_S) + KEPT_S, LEASE_S_MAX)
         revision = None if entry is None else entry.mod_revision
         return self._client.kv.submit_compare_and_set(key, revision, msgspec.json.encode(run), ttl_s=ttl_s)

@@ -1,5 +1,9 @@
 """Wrappers of APScheduler's job stores, which give the scheduler only the runs that this process may start.
 
+Each job has a *record* of its last run in the cluster (`job_runs`). A *round* is one pass of the scheduler over the due
+jobs of a store, in which the wrapper reads and writes their records. `LocalStore` wraps a store in memory, and
+`SharedStore` a database.
+
 A job that is held back stays due in its store, so an outage loses none. In an event loop, a round waits only a moment
 for the cluster, and a later round takes the answer.
 """
@@ -35,7 +39,7 @@ _log = logging.getLogger("zraft.singleton")
 
 
 class Delay:
-    """The time for which zraft has held up the scheduler, in this round of due jobs and in the previous one."""
+    """The time for which zraft has held up the scheduler, in this round and the previous one. It causes no misfire."""
 
     def __init__(self) -> None:
         self._began = 0.0
@@ -45,7 +49,8 @@ class Delay:
     def measure(self, began: float) -> float:
         """Note that the round that began at this Unix time has lasted until now; return the delay in seconds."""
         if began != self._began:
-            self._began, self._previous_s = began, self._current_s
+            self._began = began
+            self._previous_s = self._current_s
         self._current_s = max(0.0, time.time() - began)
         return self._previous_s + self._current_s
 
@@ -70,11 +75,13 @@ class GuardedStore(ABC):
         self.rounds = Rounds(f"the job store {alias}")
         self._in_loop = in_loop
         self._reads: dict[tuple[int, bytes], Future[KeyValue | None]] = {}
-        """The reads that a round has left for the next, by token and key."""
-        self._is_waiting = self._was_waiting = False
-        """Whether this round has left answers for the next, and the previous one."""
+        """The reads that were still in flight at the end of a round, by token and key. The next round takes them."""
+        self._is_waiting = False
+        """Whether this round has left requests in flight for the next one."""
+        self._was_waiting = False
+        """Whether the previous round has done so."""
         self._began = 0.0
-        """When the round began; after rounds that have waited, when the first of those did."""
+        """When this round began. If it continues rounds that left requests in flight, when the first of those began."""
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.store, name)
@@ -82,7 +89,7 @@ class GuardedStore(ABC):
     def get_due_jobs(self, now: datetime) -> Iterator[Any]:
         """Yield the jobs to run. The scheduler submits each, and updates or removes it, before it takes the next."""
         token = self._token()
-        # What an earlier holding has waited for excuses no misfire.
+        # Time spent waiting under an earlier fencing token excuses no misfire.
         self._was_waiting = self._is_waiting and token in (None, self.rounds.token)
         self._is_waiting = False
         self.rounds.begin(token or 0)
@@ -102,9 +109,12 @@ class GuardedStore(ABC):
         return _next_poll()
 
     def _await(self, answers: Iterable[Future[Any]]) -> bool:
-        """Wait for answers; return whether all have come. An event loop that has waited in vain only looks."""
-        patience_s = 0.0 if self._was_waiting or self._is_waiting else MOMENT_S
-        is_complete = not wait(answers, patience_s if self._in_loop else None).not_done
+        """Wait for answers; return whether all have come.
+
+        An event loop waits only for `MOMENT_S`. If that was not enough once, it polls without waiting.
+        """
+        timeout_s = 0.0 if self._was_waiting or self._is_waiting else MOMENT_S
+        is_complete = not wait(answers, timeout_s if self._in_loop else None).not_done
         self._is_waiting |= not is_complete
         return is_complete
 
@@ -115,14 +125,15 @@ class GuardedStore(ABC):
         reads = {key: earlier.get((token, key)) or self._records.read(key) for key in keys}
         self._await(reads.values())
         self._reads = {(token, key): read for key, read in reads.items() if not read.done()}
-        left = {key for _, key in self._reads.copy()}
-        return ((job, key, reads[key].result()) for job, key in zip(jobs, keys, strict=True) if key not in left)
+        in_flight = {key for _, key in self._reads.copy()}
+        return ((job, key, reads[key].result()) for job, key in zip(jobs, keys, strict=True) if key not in in_flight)
 
     def _due_in_store(self, now: datetime) -> list[Any]:
         with self.rounds.calling():
             return [*self.store.get_due_jobs(now)]
 
     def _find_due(self, now: datetime, token: int) -> list[DueJob]:
+        """Return the due jobs with runs after their recorded one. Move the other due jobs on to their next run."""
         found = []
         for job, key, entry in self._with_entries(self._due_in_store(now), token):
             last = self._last_run(job, entry)
@@ -134,12 +145,15 @@ class GuardedStore(ABC):
             elif due:
                 _log.info('the run of "%s" at %s is skipped, since it is stored as done', job, due[-1])
                 with self._logging_errors():
-                    _move(job, run_after(job, due[-1]))
+                    _reschedule(job, run_after(job, due[-1]))
         return found
 
     @contextmanager
     def _logging_errors(self) -> Iterator[None]:
-        """Log the first of a series of errors. Raised, it would end the scheduler's thread, which keeps the lock."""
+        """Catch errors, and log the first of a series.
+
+        An error that passed through would end the scheduler's thread, while the process kept the lock.
+        """
         try:
             yield
         except Exception as error:  # noqa: BLE001 - each store has errors of its own
@@ -160,14 +174,18 @@ class GuardedStore(ABC):
 
 
 class LocalStore(GuardedStore):
-    """Jobs in memory, of which each process has a copy. The records are the truth, so a run is claimed first."""
+    """A store in memory, of which each process has its own copy.
+
+    Only the records in the cluster say which runs are done. So a process *claims* a run before it starts it: it writes
+    the record, on the condition that no other process has changed it.
+    """
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._unanswered: dict[str, tuple[LastRun, LastRun | None]] = {}
-        """The claims without an answer, whose runs have not started, each with the record before it."""
+        """By job id: a claim that is not confirmed, so that its run has not started, and the record before it."""
         self.claims: dict[str, tuple[DueJob, Future[int | None]]] = {}
-        """The claims in flight, by job. One that is dropped is made again, as after an error."""
+        """The claims in flight, by job id. A claim that is dropped from here is made again, as after an error."""
 
     def catch_up(self, entries: dict[bytes, KeyValue], started_at: datetime, *, was_standby: bool) -> None:
         """At a handover, let each job continue after its last run. A first start schedules as APScheduler does."""
@@ -177,9 +195,10 @@ class LocalStore(GuardedStore):
                 continue
             has_run_meanwhile = last.at >= started_at
             if last.trigger == self._records.trigger(job) and (was_standby or has_run_meanwhile):
-                _move(job, run_after(job, last.at))
-            elif has_run_meanwhile and not isinstance(job.trigger, DateTrigger):  # The other trigger applied so far.
-                _move(job, job.trigger.get_next_fire_time(None, datetime.now(job.next_run_time.tzinfo)))
+                _reschedule(job, run_after(job, last.at))
+            elif has_run_meanwhile and not isinstance(job.trigger, DateTrigger):
+                # Until now another process has run the job by a different trigger, so this trigger applies from now on.
+                _reschedule(job, job.trigger.get_next_fire_time(None, datetime.now(job.next_run_time.tzinfo)))
 
     def update_job(self, job: Any) -> None:
         """Store a changed job."""
@@ -213,6 +232,7 @@ class LocalStore(GuardedStore):
 
     def _last_run(self, job: Any, entry: KeyValue | None) -> LastRun | None:
         claim, before = self._unanswered.get(job.id, (None, None))
+        # If the record is this process's own unconfirmed claim, that run has not started yet.
         return before if (last := last_run(entry, self._alias)) == claim else last
 
     def _admit(self, jobs: list[DueJob], began: float) -> Iterator[DueJob]:
@@ -225,19 +245,22 @@ class LocalStore(GuardedStore):
                 self.claims.pop(due.id, None)
                 if claim.result():
                     del self._unanswered[due.id]
-                    # No other process starts this run. But a pause that has cost the lock is no excuse.
+                    # No other process will start this run, so start it even if the lock was lost meanwhile.
+                    # But then the delay is not excused, and may count as a misfire.
                     yield due if self._token() is None else due.excuse(self._delay.measure(began))
 
 
 class SharedStore(GuardedStore):
-    """Jobs in a database, which is the truth. A run is recorded at its start, so a record never loses one.
+    """A store in a database, whose rows say which runs are due.
 
-    The record keeps a run from repeating if its row could not be updated, or if a new process adds the job again.
+    A run is recorded in the cluster only when it starts, so a record never causes a run to be lost. The record keeps a
+    run from repeating if its row could not be updated, or if a new process adds the job again.
     """
 
     _submitted: Any = None
     """The job that the scheduler is submitting, as it was read."""
     _started_by: Any = None
+    """The scheduler that has started this store."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -245,8 +268,9 @@ class SharedStore(GuardedStore):
         """The jobs that wait in an executor's queue. One that APScheduler skips drops out by itself."""
         self._queue_lock = threading.Lock()
         self._unrecorded: dict[str, LastRun] = {}
-        """The runs that were queued when this round began."""
+        """By job id: the runs that were in an executor's queue when this round began, and so have no record yet."""
         self._writes: list[Future[int | None]] = []
+        """The writes of records that the next round must wait for."""
 
     def take_back_queued(self) -> None:
         """Make each job that waits in an executor's queue due again in the store, for the next process."""
@@ -271,6 +295,7 @@ class SharedStore(GuardedStore):
         return True
 
     def _begin(self, due: DueJob) -> bool:
+        """Record a run that leaves the executor's queue; return False if `take_back_queued` has cancelled it."""
         with self._queue_lock, self._logging_errors():
             if self._queued.pop(id(due), None) is not None:
                 self._writes.append(self._records.write(due.key, due.entry, due.job, due.record))
@@ -281,7 +306,7 @@ class SharedStore(GuardedStore):
             self._unrecorded = {each.id: each.record for each in self._queued.values()}
             writes = self._writes.copy()
         if writes:
-            self._reads = {}  # They may be older than a write.
+            self._reads = {}  # A read in flight may return the record from before these writes.
         if not self._await(writes):
             return []
         with self._queue_lock:
@@ -302,7 +327,7 @@ class SharedStore(GuardedStore):
     def add_job(self, job: Any) -> None:
         """Add a job. If a standby is about to replace one of the same schedule, keep its next run, or its pause."""
         is_at_start = self._started_by is not None and not self._started_by.running
-        keeps_next_run = self._token() is None and (is_at_start or not _names_next_run(job))
+        keeps_next_run = self._token() is None and (is_at_start or not _has_explicit_next_run(job))
         try:
             self.store.add_job(job)
         except ConflictingIdError:
@@ -332,6 +357,7 @@ class SharedStore(GuardedStore):
                 self.store.remove_job(job_id)
 
     def _keep_next_run(self, job: Any, dates: tuple[str, ...]) -> None:
+        """Give a new job the next run of the stored job that it replaces, if both have the same schedule."""
         try:
             stored = self.store.lookup_job(job.id)
         except (LookupError, ImportError, AttributeError) as error:
@@ -341,6 +367,7 @@ class SharedStore(GuardedStore):
             job.next_run_time = stored.next_run_time
 
     def _still_due(self) -> Any:
+        """Return the stored version of the job that is being submitted; None if it was removed or rescheduled since."""
         current = self.store.lookup_job(self._submitted.id)
         is_same = current and current.next_run_time and _next_run_s(current) == _next_run_s(self._submitted)
         return current if is_same else None
@@ -378,10 +405,11 @@ def _next_poll(after_s: float = POLL_S) -> datetime:
 
 
 def _next_run_s(job: Any) -> float:
-    return float(job.next_run_time.timestamp())  # In a repeated hour, == of two times can be wrong either way.
+    """Return the next run as a Unix time. In the hour that repeats after DST, ``==`` of datetimes can be wrong."""
+    return float(job.next_run_time.timestamp())
 
 
-def _names_next_run(job: Any) -> bool:
+def _has_explicit_next_run(job: Any) -> bool:
     """Return whether a new job was given a `next_run_time`, or an interval was given a `start_date` from ``now()``."""
     trigger = job.trigger
     now = datetime.now(UTC)
@@ -392,12 +420,16 @@ def _names_next_run(job: Any) -> bool:
     return bool(abs(_next_run_s(job) - usual.timestamp()) > _ADDING_S + (getattr(trigger, "jitter", 0) or 0))
 
 
-def _move(job: Any, following: datetime | None) -> None:
+def _reschedule(job: Any, following: datetime | None) -> None:
+    """Set the next run of a job, or remove the job if there is none."""
     job.remove() if following is None else job.modify(next_run_time=following)
 
 
 def _schedule(trigger: Any, dates: tuple[str, ...]) -> str:
-    """Describe a trigger in full, but for those of its `dates` that come from ``now()``, and so have microseconds."""
+    """Describe a trigger, for a comparison between processes.
+
+    The attributes named in `dates` are left out if they have microseconds, since then they come from ``now()``.
+    """
     text = repr(trigger)
     for part in getattr(trigger, "triggers", ()):
         text = text.replace(repr(part), _schedule(part, dates))

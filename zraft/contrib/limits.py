@@ -48,7 +48,7 @@ class ZraftStorage(Storage):
         endpoints = [f"tcp://{each}" for each in parts.netloc.split(",")] if parts.netloc else None
         self.client = Client(path or None, endpoints=endpoints, timeout_s=timeout_s)
         self._outages: dict[int, ZraftError] = {}
-        """By process: the timeout after which calls fail at once."""
+        """During an outage: its latest error, by process, since a forked child has no probing thread."""
 
     @property
     def base_exceptions(self) -> type[Exception]:
@@ -97,6 +97,7 @@ class ZraftStorage(Storage):
 
     @contextmanager
     def _store(self) -> Iterator[KeyValueClient]:
+        """Yield the client's key-value store. Fail at once during an outage, and start a probe when one begins."""
         if (outage := self._outages.get(process := this_process())) is not None:
             raise Unavailable(f"not sent, since the cluster has not answered after this error: {outage}")
         try:
@@ -107,6 +108,7 @@ class ZraftStorage(Storage):
             raise
 
     def _probe(self, process: int) -> None:
+        """Ask the cluster until it answers or the client is closed, and then end the outage."""
         while self.client._caller.is_open:
             try:
                 self.client.kv.revision()
