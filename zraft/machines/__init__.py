@@ -9,14 +9,15 @@ Read these modules first:
 4. `work` and `quota`: how a long request pauses, and how much the machines may hold.
 
 `registry` lists the machines of a node. Beside `kv`, the built-in ones are `keys` (of clients), `history` (of leaders),
-`catalog` and `escort`. Clients use only the `commands` module of each machine, and `records` of the catalog.
+`catalog` (Kafka-like metadata) and `escort` (a moving formation of nodes). Clients use only the `commands` module of
+each machine, and `records` of the catalog.
 
 For the user's machines:
 
-* `user` imports them, and names their mistakes. `failures` and `errortext` turn their exceptions into an answer that is
-  the same on all nodes.
-* `replicated` makes a state machine of a class with marked methods. `classes` and `snapshotmarks` have the little that
-  every node must know of such classes.
+* `user` imports them, and reports their mistakes. `failures` and `errortext` turn their exceptions into an answer that
+  is the same on all nodes.
+* `replicated` makes a state machine of a class with marked methods. `classes` and `snapshotmarks` recognise such
+  machines and their snapshots, without importing that package.
 * `migration` gives all nodes the leader's state of a class when its codec changes.
 * `reset` empties them between two tests, for the pytest plugin.
 

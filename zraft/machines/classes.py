@@ -1,4 +1,7 @@
-"""What every node knows of `Replicated` classes. Their codec is imported only where such a class is configured."""
+"""Recognises the state machines of `Replicated` classes, without importing `zraft.machines.replicated`.
+
+Most nodes have no such class, and never load that package.
+"""
 
 import sys
 from typing import TYPE_CHECKING, TypeGuard
@@ -7,9 +10,10 @@ if TYPE_CHECKING:
     from zraft.machines.replicated.adapter import Adapter
 
 SHELL_MARK = b"\xc1zraft/shell"
-"""Begins each query of ``zraft machine``. No msgpack begins so."""
+"""The prefix of each query of ``zraft machine``. It differs from other queries, since msgpack never uses 0xC1."""
 
 
 def is_adapter(machine: object) -> TypeGuard["Adapter"]:
     """Return whether a state machine is that of a `Replicated` class."""
+    # If the module is not loaded, no adapter exists, and nothing is an instance of the empty tuple.
     return isinstance(machine, getattr(sys.modules.get("zraft.machines.replicated.adapter"), "Adapter", ()))

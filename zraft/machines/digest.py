@@ -1,14 +1,14 @@
-"""The digest of what a state machine has written, by which nodes compare their states.
+"""The digest of a state machine's snapshot, by which nodes compare their states.
 
-Equal states should give equal bytes. Two common ways to write them do not:
+Equal states must give equal digests. But two common formats can give different bytes for equal states:
 
 * A pickle has a set in the order of its hashes, and records whether two equal strings are one object, which a restart
-  changes. So it counts by the values that it describes. It is never loaded, since its bytes may come from a client:
-  `pickletools` only takes it apart.
-* gzip records the time, and builds of zlib compress differently. So compressed data counts by its content.
+  changes. So the digest covers the values that the pickle describes. The pickle is never loaded, since its bytes may
+  come from a client: `pickletools` only parses it.
+* gzip records the time, and builds of zlib compress differently. So the digest covers the decompressed content.
 
-A first chunk that begins with `UNCOMPARED` does not count. In it, a `Replicated` class says which of its values are one
-object. For a constant of its module, a restart changes that too.
+A first chunk that begins with `UNCOMPARED` is skipped. In it, a `Replicated` class says which of its values are the
+same object, and a restart can change that for a constant of its module.
 """
 
 import re
@@ -27,14 +27,16 @@ PICKLE = re.compile(rb"\x80[\x02-\x05]")
 _COMPRESSED = re.compile(rb"\x1f\x8b|\x78[\x01\x5e\x9c\xda]")
 """How the streams of gzip and zlib begin."""
 _EITHER_HEADER = 32 + zlib.MAX_WBITS
+"""The `wbits` with which zlib accepts the header of both formats."""
 _CHANGES = frozenset({"APPEND", "APPENDS", "SETITEM", "SETITEMS", "ADDITEMS", "BUILD"})
-"""The operations that add to a value."""
+"""The pickle operations that add to the value on top of the stack."""
 _SETS = frozenset({"EMPTY_SET", "FROZENSET"})
 _CONTAINS_ITSELF = bytes(32)
+"""The provisional digest of a value while its parts are hashed. It remains in effect for a cyclic reference."""
 
 
 class _Value(msgspec.Struct):
-    """What one operation of a pickle would make, and from what."""
+    """The value that one operation of a pickle would create, with the values that it consists of."""
 
     operation: str
     argument: object
@@ -94,7 +96,7 @@ def _decompressed(data: bytes) -> bytes:
 
 
 def _read(file: BytesIO) -> _Value:
-    """Follow the stack of one pickle, and return its value."""
+    """Simulate the stack machine of one pickle, and return its value."""
     from pickletools import genops, markobject  # noqa: PLC0415 - few state machines use pickle
 
     stacks: list[list[_Value]] = [[]]  # A mark begins a new one.
@@ -120,11 +122,11 @@ def _read(file: BytesIO) -> _Value:
 
 
 def _digest_of_value(whole: _Value) -> bytes:
-    """Give each value its digest, after those of its parts. A pickle may be nested deeper than Python's calls."""
+    """Compute the digest of a value from those of its parts, without recursion: a pickle may be nested very deep."""
     waiting = [(whole, False)]
     while waiting:
-        value, has_parts = waiting.pop()
-        if has_parts or not value.parts:
+        value, parts_are_done = waiting.pop()
+        if parts_are_done or not value.parts:
             parts = [part.digest for part in value.parts]
             if value.operation in _SETS:
                 parts.sort()

@@ -1,4 +1,7 @@
-"""The text of a user's exception. `str` shows a shared object once for each path to it, which may take for ever."""
+"""The text of a user's exception, in bounded time.
+
+`str` prints a shared object once for each path that leads to it, which can take exponential time.
+"""
 
 import gc
 from collections.abc import Iterator
@@ -19,10 +22,16 @@ def text_of(error: BaseException) -> str:
 
 
 def _is_small(values: list[Any]) -> bool:
+    """Return whether printing these values would visit at most about `_VALUES_MAX` objects.
+
+    This is a depth-first walk, with one step to enter an object and one to leave it. Like `repr`, it skips cycles.
+    """
+    # The stack: for each object that was entered, by its id, the parts that are still to be visited.
     path: dict[int, Iterator[Any]] = {0: iter(values)}
     for _ in range(2 * _VALUES_MAX):
-        each = next(path[next(reversed(path))], path)
-        if each is path:
+        innermost = next(reversed(path))
+        each = next(path[innermost], path)
+        if each is path:  # The stack itself is the sentinel for "no more parts".
             path.popitem()
         elif id(each) not in path:
             path[id(each)] = iter(_shown_parts(each))
@@ -32,6 +41,7 @@ def _is_small(values: list[Any]) -> bool:
 
 
 def _shown_parts(value: Any) -> list[Any]:
+    """Return the objects that the `repr` of a value may print."""
     if isinstance(value, BaseException):
         return list(value.args)
     kind: Any = type(value)

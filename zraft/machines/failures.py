@@ -1,4 +1,4 @@
-"""Exceptions and recursion in state machines: every node must answer alike, while its log may say more.
+"""Exceptions and recursion in state machines: every node must give the same answer, while its log may say more.
 
 Python counts recursion from the bottom of the stack. So a command that recurses without end would stop at one depth
 when it arrives, and at another when a node replays it. Its answer and the state it leaves could then differ between
@@ -28,7 +28,7 @@ _CODES = {error: code for code, error in REFUSALS.items()}
 
 
 class MissingZone(UnfitMachine):
-    """The host lacks a time zone. A node stops rather than answer otherwise than the others."""
+    """The host lacks a time zone. The node stops, since its answer would differ from that of the others."""
 
     def __init__(self, zone: str, host: str = "this host") -> None:
         super().__init__(f"{host} lacks the time zone {zone!r:.40}; install tzdata")
@@ -69,7 +69,7 @@ def failure_answer(machine: str, error: BaseException, level: int, *, is_command
 
 
 def as_bytes(result: bytes | str | None) -> bytes:
-    """Return the result of a user's method. A text counts as its UTF-8, and no result as an empty one."""
+    """Return the result of a user's `apply` or `query` as bytes: a str as UTF-8, and None as empty bytes."""
     if isinstance(result, bytes | bytearray | memoryview):
         return result
     if result is None or isinstance(result, str):

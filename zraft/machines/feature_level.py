@@ -7,8 +7,9 @@ the level of the cluster by a command in the log. From there on, all nodes use t
 
 The level is checked where a command is applied, not where it is proposed: an older leader lets anything into the log.
 
-The command is for a machine that version 0.1.0 does not have, so it stops when it finds it, and says so. It is in a
-snapshot only above level 0, for the same reason. Later versions stop at a level that they do not know.
+The command is addressed to a machine that version 0.1.0 does not have, so a node of that version stops at it, and
+reports the machine's name. For the same reason, a snapshot contains the level only above level 0. Later versions stop
+at a level that they do not know.
 
 =====  =======  ===========  ===========================================================================
 level  version  data format  what begins with it
@@ -31,8 +32,8 @@ A log is replayed at the levels at which it was written. So the rules of each le
 of their refusals.
 
 **Users' machines** are enabled in the same way, from level 5 on. Each member reports a `Schema` of each of its
-machines: the version of the class, and the names of its commands and fields. What all members have, the leader appends
-to the command of the level. `user.versions` keeps what is enabled.
+machines: the version of the class, and the names of its commands and fields. The leader appends what all members have
+to the command that sets the level. `user.versions` keeps what is enabled.
 """
 
 from collections.abc import Iterable
@@ -45,6 +46,8 @@ from zraft.text import one_line
 
 MACHINE = "requires-zraft-0.2"
 """The name under which the command is in the log, and the level in a snapshot."""
+
+# The level at which each feature begins; see the table above.
 WHOLE_TRANSACTIONS = 2
 TOPIC_TEXTS = 2
 QUOTA = 3
@@ -58,7 +61,7 @@ DEADLINES = 6
 EXACT_DEADLINES = 7
 DRAINS = 8
 STOPS = 9
-"""The level at which each of these begins."""
+
 MACHINES_FROM = {"zraft/keys": KEYS}
 """The level at which a newer machine begins. Below it, the machine is in no entry, snapshot or comparison of states."""
 encode = msgspec.msgpack.Encoder(order="deterministic").encode
@@ -88,7 +91,7 @@ def commands(level: int, schemas: Schemas) -> list[bytes]:
 
 
 def read_all(given: Iterable[bytes]) -> tuple[int, Schemas]:
-    """Return the arguments of `commands`; raises as `read` does."""
+    """Return the level and the schemas that `commands` has encoded; raises as `read` does."""
     first, *others = given
     level = read(first)
     try:

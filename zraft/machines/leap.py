@@ -1,9 +1,9 @@
 """The number at which terms, indexes and revisions continue after a recovery or a restore.
 
-The new state may be older than what clients have seen, and nothing tells by how much. A fencing token is a term, the
-number of a session is an index, and a lock is a revision; none of these may be given out twice. So they leap to the
-time in microseconds since 1970. No cluster commits a million changes per second, so the clock stays ahead of every
-earlier generation, known or not. The numbers stay below 2**53, which JSON and Prometheus hold exactly.
+The recovered state may be older than what clients have seen, by an unknown amount. A fencing token is a term, the
+number of a session is an index, and a lock is a revision; none of these may be given out twice. So they *leap* (skip
+ahead) to the time in microseconds since 1970. No cluster commits a million changes per second, so the clock stays ahead
+of every earlier generation, known or not. The numbers stay below 2**53, which JSON and Prometheus hold exactly.
 """
 
 from random import Random
@@ -13,9 +13,9 @@ from zraft.wire.generations import LEAP_MIN, Generation
 
 NUMBER_MAX = 1 << 53
 TARGET_MAX = NUMBER_MAX - 10**15
-"""The year 2223; the rest is left for the cluster to count."""
+"""The highest number to leap to: the year 2223 in microseconds. The numbers above it are left for normal use."""
 SPREAD = 1_000
-"""Up to so much is added at random, so that two hosts differ even if their clocks show the same time."""
+"""The limit of the random amount that is added, so that two hosts differ even if their clocks show the same time."""
 
 
 def leap_target(highest: int, clock_us: int, random: Random) -> int:
@@ -24,7 +24,7 @@ def leap_target(highest: int, clock_us: int, random: Random) -> int:
     Raises
     ------
     ConfigError
-        The clock is centuries ahead, or was at an earlier leap.
+        The clock is centuries ahead, or it was that far ahead at an earlier leap.
     """
     least = highest + LEAP_MIN
     # Without a usable clock, only chance keeps the tokens of two recoveries from the same log apart.

@@ -19,13 +19,13 @@ Two exceptions never become answers:
 * KeyboardInterrupt passes through if Ctrl-C raises it. In a node it never does.
 
 An exception in `query`, `errand` or `describe` does not stop the node. It becomes the answer or a line in the log.
-After one in `snapshot` the node keeps its log and tries again; one in `restore` ends it (see `user.chunks`).
+After one in `snapshot` the node keeps its log and tries again; one in `restore` stops it (see `user.chunks`).
 
 **Sizes.** The answer to a command has at most 18 MiB, and that to a query 12 MiB (`zraft.wire.requests`). For a longer
 answer to a command the client gets `AnswerTooLong`: the command has been carried out all the same.
 
 **Time.** A node can pause between two commands or queries, but not inside `apply` or `query`. So each call must
-take much less time than there is between two heartbeats. A node names a long call, and interrupts a query that does
+take much less time than there is between two heartbeats. A node reports a long call, and interrupts a query that does
 not end (`zraft.node.reporting.slow_calls`).
 
 **Observing.** A state machine that is also an `Observer` is told of elections and membership changes, in log order
@@ -83,8 +83,10 @@ class Applied(msgspec.Struct, frozen=True, gc=False):
             raise schema_not_enabled(f"version {version}")
 
 
-SCHEMA_NOT_ENABLED, NOT_ENABLED = " is not in force", " is not enabled"
-"""The end of the replicated refusal, which must never change; and how a leader explains that refusal to a client."""
+SCHEMA_NOT_ENABLED = " is not in force"
+"""The end of the refusal from `schema_not_enabled`. It is a replicated answer, so it must never change."""
+NOT_ENABLED = " is not enabled"
+"""The words with which a leader explains that refusal to a client."""
 
 
 def schema_not_enabled(name: str) -> InvalidRequest:
@@ -174,8 +176,8 @@ class Proactive(Protocol):
 class Evolving(Protocol):
     """Optional interface of a built-in state machine that can do more from a feature level on (`feature_level`).
 
-    Below that level it must answer, and write snapshots, exactly as the versions before did: some nodes may still be of
-    these.
+    Below that level it must answer, and write snapshots, exactly as the versions before did: some nodes may still run
+    those versions.
     """
 
     def raise_level(self, level: int, at: Applied) -> None:

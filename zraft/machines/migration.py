@@ -63,7 +63,7 @@ class Attempt(NamedTuple):
     machine: str
     pieces: list[bytes]
     noted: list[tuple[Batch, Applied]]
-    """The commands that the machine has had since, one in each batch."""
+    """The commands that the machine has applied since `Step.BEGIN`, each in a batch of its own, for the replay."""
 
 
 class Completed(NamedTuple):

@@ -20,9 +20,9 @@ class Quota:
         self.bytes_max = 0
         """The quota in effect; 0 while there is none."""
         self.inherited_bytes = 0
-        """The size when feature level 3 began; 0 once the quota is not waived."""
+        """While the quota is waived: the size of the data when feature level 3 began. Otherwise 0."""
         self._refused_bytes = 0
-        """How much the last refused command has needed; 0 once the data has grown again. It decides nothing."""
+        """The room that the last refused command needed; 0 once the data has grown again. Only `is_full` reads it."""
         self._sizes: list[Callable[[], int]] = []
 
     def include(self, size: Callable[[], int]) -> None:

@@ -150,9 +150,10 @@ def describer(machine: StateMachine) -> Callable[[bytes], str] | None:
 
 
 def size_describers(machines: Mapping[str, StateMachine]) -> dict[str, Callable[[bytes], str]]:
-    """Return describers that show no values, for all these machines: names and sizes, or else the size of the command.
+    """Return a describer for each of these machines that shows names and sizes, but no values.
 
-    They are for those who may not query the machines. The other built-in describers show no values anyway.
+    They are for clients that may not query the machines. Where nothing more is known, only the size of the command is
+    shown. The built-in describers other than those of the catalog and the escort show no values anyway.
     """
     own = {name: _never_raising(each.describe_sizes) if is_adapter(each) else _size for name, each in machines.items()}
     return {**own, **DESCRIBERS, catalog.MACHINE: partial(catalog.describe, with_values=False), escort.MACHINE: _size}
@@ -163,6 +164,8 @@ def _size(command: bytes) -> str:
 
 
 def _never_raising(describe: Callable[[bytes], object]) -> Callable[[bytes], str]:
+    """Wrap a user's `describe`, so that it returns one short line, even if it raises."""
+
     def described(command: bytes) -> str:
         try:
             return one_line(str(describe(command))[:SHOWN_MAX])
@@ -174,6 +177,7 @@ def _never_raising(describe: Callable[[bytes], object]) -> Callable[[bytes], str
 
 
 def _create(path: str) -> StateMachine:
+    """Import the class ``pkg.mod:Class``, and return a state machine of it; raise `Unfit` if that fails."""
     from zraft.machines.replicated.adapter import Adapter  # noqa: PLC0415 - most nodes have no class
     from zraft.machines.replicated.base import Replicated  # noqa: PLC0415
 
@@ -202,6 +206,7 @@ def _create(path: str) -> StateMachine:
 
 
 def _import_module(name: str) -> Any:
+    """Import a user's module; raise `Unfit`, with the fix, if that fails."""
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:

@@ -1,11 +1,19 @@
-"""Compares the schemas of users' classes by the names in them. These names are replicated, and must never change."""
+"""Compares the schemas of users' classes by the names in them. These names are replicated, and must never change.
+
+A `Schema` describes a class as a set of short phrases, its *names*. One name stands for a part of the class, such as
+``the command put``, ``the field count`` or ``Order.price``. Another adds a *kind* of value that a field or argument
+accepts, or its default: ``the field count as int``. The part before `AS` is called the *owner* of that kind.
+"""
 
 import re
 
 from zraft.raft.types import Schema, Schemas
 
 EXACT = "the codec of zraft 0.11"
-"""The exact codec's name in each schema from feature level 6 on. Until it is enabled, the `legacy` codec is used."""
+"""The name that stands for the exact codec, from feature level 6 on.
+
+Until it is enabled, the `legacy` codec is used.
+"""
 GRAPHS = "the codec of zraft 0.12"
 """The name for graphs and the newer types in each schema from feature level 7 on; see `Rules.is_current`."""
 URLS = "the codec as of zraft 0.13"
@@ -18,6 +26,7 @@ AS = " as "
 AS_ANYTHING = f"{AS}anything"
 """In a `Schema`, follows the name of a field or argument that has `Any` in its annotation."""
 AS_DEFAULT = f"{AS}optional with"
+"""In a `Schema`, joins the name of a field or argument and its default."""
 AS_FIELDS = f"{AS_DEFAULT} the fields "
 """In a `Schema`, precedes a default with records. Fields at their default are omitted, so records may gain fields."""
 AS_VARYING = f"{AS}optional, with another default each time"
@@ -26,7 +35,7 @@ MASK = "**********"
 """Stands for a secret. In a `Schema`, a checksum follows."""
 
 _WIDER = {"['\"].*": "str", r"-?\d+": "int", "True|False": "bool", "a tuple of .*": "list", r"\(.*": "dict"}
-"""The kinds that include a literal, a tuple of fixed length, and a TypedDict."""
+"""By a pattern for a narrow kind (a literal, a tuple of fixed length, a TypedDict): the kind that includes it."""
 
 
 def wider_kind(kind: str) -> str:
@@ -47,10 +56,11 @@ def missing_from(own: Schema, other: Schema) -> list[str]:
     records = {name.partition(".")[0] for name in names}
 
     def is_needed(name: str) -> bool:
+        """Return whether a name that `own` lacks must be reported."""
         owner, is_kind, kind = name.partition(AS)
         if not is_kind or owner not in names:
-            return not is_kind
-        if AS_DEFAULT not in name:  # If a wider kind is there, the `annotations` decide.
+            return not is_kind  # If a whole field is missing, it is reported without its kinds.
+        if AS_DEFAULT not in name:  # If `own` has a wider kind, `narrowing` decides by the `annotations`.
             return not name.endswith(AS_VARYING) and not (other.annotations and _may_cover(own, owner, kind, other))
         if owner + AS_VARYING in names:  # The node itself checks whether its replay needs the old default.
             return False
@@ -58,8 +68,8 @@ def missing_from(own: Schema, other: Schema) -> list[str]:
 
     missing = [name for name in other.names + other.details + other.extras if name not in names and is_needed(name)]
     version = [f"version {other.version}"] if own.version < other.version else []
-    owners = [name.partition(AS)[0].rpartition(".")[0] for name in missing]
-    return version + [name for name, owner in zip(missing, owners, strict=True) if not owner or owner in records]
+    record_names = [name.partition(AS)[0].rpartition(".")[0] for name in missing]
+    return version + [name for name, owner in zip(missing, record_names, strict=True) if not owner or owner in records]
 
 
 def _may_cover(own: Schema, owner: str, kind: str, other: Schema) -> bool:

@@ -99,7 +99,7 @@ def read_snapshot(
     """Restore every machine from the stream and return the rest: head, sessions and feature level.
 
     A machine that the stream lacks becomes empty. `own` gets the enabled schemas, and raises `ConfigError` if
-    it lacks any.
+    this node's classes do not support them.
     """
     records = _Records(chunks)
     own.replace({})
@@ -117,7 +117,7 @@ def read_snapshot(
             if name not in machines:
                 raise StorageError(f"the snapshot holds the state machine {name!r}, which is not mounted; mount it")
             restore_machine(name, machines[name], section, watch)
-            for _ in section:
+            for _ in section:  # Only if a chunk is left.
                 raise StorageError(
                     f"the state machine {name!r} left a part of its snapshot unread; it cannot be restored"
                 )
@@ -139,7 +139,7 @@ def snapshot_of(name: str, machine: StateMachine) -> Iterator[bytes]:
 
 
 def restore_machine(name: str, machine: StateMachine, chunks: Iterable[bytes], watch: Watch) -> None:
-    """Restore a machine. An exception of a built-in one means damage; that of a user's is a mistake in its class."""
+    """Restore a machine. An exception means a damaged snapshot for a built-in machine, and a bug for a user's."""
     if name in DESCRIBERS:
         machine.restore(chunks)
         return

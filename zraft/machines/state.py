@@ -157,7 +157,7 @@ class Machines:
         self.membership: Membership | None = None
         """The last committed membership."""
         self.lease_state = LeaseState()
-        """The holder of the script lease, according to the log."""
+        """The state of the script lease, with its holder, according to the log."""
         self.log_bytes = 0
         """Size of all entries applied: their data, and `ENTRY_BYTES` for each."""
         self.feature_level = 0
@@ -206,11 +206,14 @@ class Machines:
         self.last_migration = None
         is_command = entry.kind == EntryKind.COMMAND
         result = (yield from self._apply_command(entry, batch)) if is_command else self._apply_other(entry)
-        self.index, self.term, self.time_ms = entry.index, entry.term, entry.time_ms
+        self.index = entry.index
+        self.term = entry.term
+        self.time_ms = entry.time_ms
         self.log_bytes += len(entry.data) + ENTRY_BYTES
         return result
 
     def _apply_other(self, entry: Entry) -> Result:
+        """Apply an entry that has no commands."""
         if entry.kind == EntryKind.SESSION:
             return self._apply_session_change(entry)
         if entry.kind == EntryKind.NOOP:
@@ -229,6 +232,7 @@ class Machines:
         return _NOTHING
 
     def _at(self, entry: Entry, session: int, machine: str) -> Applied:
+        """Return the `Applied` that a machine gets for an entry."""
         return Applied(
             entry.index,
             entry.term,
@@ -242,7 +246,7 @@ class Machines:
         )
 
     def _here(self, machine: str) -> Applied:
-        """Return the place of the last entry applied."""
+        """Return the `Applied` of the last entry, for a call that has no entry of its own."""
         place = (self.index, self.term, self.time_ms, OWN_SESSION, self.leader, self.membership)
         return Applied(*place, self.feature_level, version=self.own.version(machine))
 
@@ -258,6 +262,7 @@ class Machines:
         return (yield from self._apply_in_session(batch, entry))
 
     def _apply_in_session(self, batch: Batch, entry: Entry) -> Work[Result]:
+        """Apply a client's batch if it is new. Answer a retry of the newest batch from the session."""
         session = self.sessions.use(batch.session, entry.time_ms)
         if session is None:
             return Result(Outcome.SESSION_EXPIRED, message=f"session {batch.session} is gone")
@@ -278,6 +283,7 @@ class Machines:
         return result
 
     def _apply_batch(self, batch: Batch, entry: Entry) -> Work[Result]:
+        """Apply the commands of a batch, and return one answer for each, also for those that are deferred."""
         if batch.machine == feature_level.MACHINE:
             return self._raise_level(*feature_level.read_all(batch.commands), entry)
         if batch.machine == migration.MACHINE and batch.session == OWN_SESSION:
@@ -330,19 +336,21 @@ class Machines:
     def _apply_commands(self, batch: Batch, at: Applied, answers: "_Answers") -> Work[None]:
         """Add the answers to the commands of a batch, up to the first that is deferred."""
         store = self._pausing.get(batch.machine)
-        spent_at = store.effort + EFFORT_MAX if store is not None else 0
+        effort_limit = store.effort + EFFORT_MAX if store is not None else 0
         for start in range(0, len(batch.commands), SLICE_ITEMS):
             if start:
                 yield
             commands = batch.commands[start : start + SLICE_ITEMS]
-            is_fresh = store is not None and store.effort < spent_at and answers.size < ANSWERS_BYTES_MAX // 2
-            if store is not None and is_fresh and self._apply_puts(store, commands, at, answers):
+            has_headroom = store is not None and store.effort < effort_limit and answers.size < ANSWERS_BYTES_MAX // 2
+            if store is not None and has_headroom and self._apply_puts(store, commands, at, answers):
                 continue
             while (number := len(answers.given)) < start + len(commands):
                 if number > start:
                     yield
-                is_spent = answers.size >= ANSWERS_BYTES_MAX or (store is not None and store.effort >= spent_at)
-                if is_spent and answers.may_defer:
+                is_over_limit = answers.size >= ANSWERS_BYTES_MAX or (
+                    store is not None and store.effort >= effort_limit
+                )
+                if is_over_limit and answers.may_defer:
                     return
                 answer = yield from self._apply_next(batch, at, answers)
                 answers.add(self._fitted(batch.machine, answer, answers))
@@ -358,9 +366,11 @@ class Machines:
         return results is not None
 
     def _apply_next(self, batch: Batch, at: Applied, answers: "_Answers") -> Work[bytes]:
-        """Apply the next command of a batch, and return the answer that follows `answers`, which may grow meanwhile.
+        """Apply the first command that has no answer yet, and return its answer.
 
-        The answer is the same on every node, even if the machine raises.
+        A machine that cannot pause may apply several commands at once (see `_apply_whole`). Then the answer to the last
+        one is returned, and the others are added to `answers`. The answer is the same on every node, even if the
+        machine raises.
         """
         store = self._pausing.get(batch.machine)
         try:
@@ -379,10 +389,11 @@ class Machines:
         except BaseException as error:
             failures.reraise_ctrl_c(error)
             if store is not None and isinstance(error, GeneratorExit):
-                raise  # A snapshot replaces the state.
+                raise  # The paused work was abandoned, because a snapshot replaces the state.
             return self._report_failure(batch.machine, error, is_command=True)
 
     def _apply_watched(self, batch: Batch, at: Applied, answers: "_Answers") -> bytes:
+        """Call `apply` of a machine that cannot pause, while the `Watch` times it."""
         self._watch.begin(batch.machine, COMMAND, batch.commands[len(answers.given)])
         try:
             result = _apply_whole(self._machines[batch.machine], batch.commands, at, answers, self._watch.goes_on)
@@ -391,6 +402,7 @@ class Machines:
             self._watch.end()
 
     def _query_watched(self, name: str, query: bytes) -> bytes:
+        """Call `query` of a machine that cannot pause, while the `Watch` times it."""
         if is_adapter(machine := self._machines[name]):
             machine.stand_at(self._here(name))
         self._watch.begin(name, QUERY, query)
@@ -408,11 +420,9 @@ class Machines:
         """Return the answer to a command, or what replaces it if it does not fit into the reply."""
         if not answers.may_defer:
             size = answers.size + len(answer)
-            return (
-                answer
-                if size <= ANSWERS_BYTES_MAX
-                else self._replace_long_answer(name, size, "it was carried out, but ")
-            )
+            if size <= ANSWERS_BYTES_MAX:
+                return answer
+            return self._replace_long_answer(name, size, "it was carried out, but ")
         if len(answer) <= ANSWER_BYTES_MAX or answer[0] != Answer.DONE:
             return answer[:ANSWER_BYTES_MAX]
         error = AnswerTooLong(
@@ -459,10 +469,9 @@ class Machines:
         return name in self._machines
 
     def has_begun(self, name: str) -> bool:
-        """Return whether all nodes know a machine of that name, if this one does."""
-        return self.feature_level >= feature_level.MACHINES_FROM.get(name, 0) and not self.own.waits(
-            name, self.feature_level
-        )
+        """Return whether a machine of this node is in use: its feature level has begun, or it has been enabled."""
+        level_has_begun = self.feature_level >= feature_level.MACHINES_FROM.get(name, 0)
+        return level_has_begun and not self.own.waits(name, self.feature_level)
 
     @property
     def space(self) -> KeySpace | None:
@@ -508,7 +517,10 @@ class Machines:
         return finish(self.answering(machine, query))
 
     def answering(self, machine: str, query: bytes, key: Key | None = None) -> Work[bytes]:
-        """Answer one query of a key from the current state; the answer begins with its `zraft.wire.requests.Answer`."""
+        """Answer one query from the current state; the answer begins with its `zraft.wire.requests.Answer`.
+
+        `key` is that of the client; None for the secret.
+        """
         target = self._machines.get(machine)
         store = self._pausing.get(machine)
         if target is None:
@@ -527,7 +539,7 @@ class Machines:
         except BaseException as error:
             failures.reraise_ctrl_c(error)
             if store is not None and isinstance(error, GeneratorExit):
-                raise  # A snapshot replaces the state.
+                raise  # The paused work was abandoned, because a snapshot replaces the state.
             return self._report_failure(machine, error)
         return answer if len(answer) <= ANSWERS_BYTES_MAX else self._replace_long_answer(machine, len(answer))
 
@@ -540,7 +552,8 @@ class Machines:
         if self.feature_level:
             parts.append((feature_level.MACHINE, iter(feature_level.commands(self.feature_level, self.own.enabled))))
         parts.sort(key=itemgetter(0))
-        if self.feature_level >= feature_level.OWN_MACHINES:  # A class that is too old must not get to read its part.
+        if self.feature_level >= feature_level.OWN_MACHINES:
+            # The schemas come first, so that a restore refuses a class that is too old before it reads its part.
             parts.sort(key=lambda part: part[0] != feature_level.MACHINE)
         return write_snapshot(head, self.sessions.copy(), parts)
 
@@ -570,9 +583,14 @@ class Machines:
             The snapshot is incomplete, or holds a machine that is not mounted. The state is then unusable.
         """
         head, sessions, self.feature_level = read_snapshot(chunks, self._machines, self.own, self._watch)
-        self.index, self.term, self.time_ms = head.index, head.term, head.time_ms
-        self.leader, self.membership, self.migration = head.leader, head.membership, None
-        self.lease_state, self.log_bytes = head.lease_state, head.log_bytes
+        self.index = head.index
+        self.term = head.term
+        self.time_ms = head.time_ms
+        self.leader = head.leader
+        self.membership = head.membership
+        self.migration = None
+        self.lease_state = head.lease_state
+        self.log_bytes = head.log_bytes
         self.sessions.restore(sessions, head.session_ttl_ms, head.sessions_max)
 
     @property
@@ -597,7 +615,8 @@ class Machines:
         assert last.index > self.index and last.term > self.term, f"no leap: {last} after {self.index}@{self.term}"
         revisions = self._revisions()
         by = last.term - self.term
-        self.index, self.term = last.index, last.term
+        self.index = last.index
+        self.term = last.term
         self.leader = None
         self.membership = membership
         self.migration = None
@@ -615,6 +634,7 @@ class _Answers:
 
     def __init__(self, level: int) -> None:
         self.may_defer = level >= feature_level.DEFERRING
+        """Whether the batch may end early, so that the client sends the remaining commands again."""
         self.given: list[bytes] = []
         self.size = 0
 
@@ -646,16 +666,16 @@ def _apply_whole(
 ) -> bytes:
     """Call a machine that cannot pause, with the same room for recursion on every node, and return the result.
 
-    As long as `goes_on` allows it, a plain result is added to `answers` instead, and the next command follows at once.
-    For a short command, that saves more time than it takes itself.
+    As long as `goes_on` allows it, a result in bytes is added to `answers` instead, and the next command follows at
+    once. For short commands, a return to the caller would take longer than the command itself.
     """
     given = answers.given
     last = len(commands) - 1
-    limit = sys.getrecursionlimit()
-    room = failures.stack_depth() + failures.FRAMES_MAX - 1
+    previous_limit = sys.getrecursionlimit()
+    machine_limit = failures.stack_depth() + failures.FRAMES_MAX - 1
     try:
         while True:
-            sys.setrecursionlimit(room)
+            sys.setrecursionlimit(machine_limit)
             result = machine.apply(commands[number := len(given)], at)
             is_plain = type(result) is bytes and (size := answers.size + len(result) + 1) < ANSWERS_BYTES_MAX // 2
             if not is_plain or number == last or not goes_on(commands[number + 1]):
@@ -663,7 +683,7 @@ def _apply_whole(
             given.append(_DONE + result)
             answers.size = size
     finally:
-        sys.setrecursionlimit(limit)
+        sys.setrecursionlimit(previous_limit)
 
 
 def _no_memory(at: Applied, machine: str, what: str) -> ZraftError:

@@ -1,7 +1,7 @@
 """Work that can pause, so that a node sends its heartbeats in time however long a request takes.
 
-Such work is a generator. It yields nothing, wherever it may be paused, and returns its result. Its driver decides when
-to go on (`zraft.replica.budget`). The work itself never learns of a pause, so no result depends on a clock.
+Such work is a generator. It has a bare ``yield`` wherever it may be paused, and returns its result. Its driver decides
+when to go on (`zraft.replica.budget`). The work itself never learns of a pause, so no result depends on a clock.
 """
 
 from collections.abc import Generator, Iterable, Iterator
@@ -11,7 +11,7 @@ from typing import TypeVar
 Item = TypeVar("Item")
 Work = Generator[None, None, Item]
 SLICE_ITEMS = 256
-"""So many keys, changes or commands are handled between two places for a pause: about a millisecond."""
+"""How many keys, changes or commands are handled between two possible pauses: about a millisecond of work."""
 _FIRST_SLICE_ITEMS = 4
 
 
