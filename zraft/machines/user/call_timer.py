@@ -2,12 +2,14 @@
 
 from typing import Protocol
 
-COMMAND, QUERY, RESTORE = "command", "query", "restore"
-"""The kinds of calls."""
+# The kinds of calls.
+COMMAND = "command"
+QUERY = "query"
+RESTORE = "restore"
 
 
 class Watch(Protocol):
-    """Is told of each call of a machine that cannot pause."""
+    """A stopwatch for the calls of machines that cannot pause."""
 
     def begin(self, machine: str, kind: str, data: bytes) -> None:
         """Note that a call begins. Only for a query, this may raise `InvalidRequest`: then there is no call."""

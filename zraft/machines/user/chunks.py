@@ -1,7 +1,7 @@
-"""Takes the chunks of a snapshot from a user's machine, and gives them back. A mistake is named with machine and line.
+"""Calls `snapshot` and `restore` of a user's machine, and reports a failure with the machine's name and the line.
 
-Whatever the machine raises is its own mistake: its OSError does not mean that the disk has failed, and its DecodeError
-not that the snapshot is damaged. Only MemoryError passes, since it depends on the node.
+Whatever the machine raises counts as a bug in it: its OSError does not mean that the disk has failed, nor its
+DecodeError that the snapshot is damaged. Only MemoryError passes through, since it depends on the node.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,7 +18,7 @@ _BYTES = bytes | bytearray | memoryview
 
 
 class SnapshotFailed(StorageError):
-    """A machine has not returned its state. A node goes on, and keeps its log."""
+    """A machine's `snapshot` has failed. The node continues, and keeps its log."""
 
     def __init__(self, machine: str, why: str) -> None:
         super().__init__(f"the state machine {machine} cannot write its snapshot: {why}")
@@ -27,7 +27,7 @@ class SnapshotFailed(StorageError):
 
 
 class RestoreFailed(StorageError):
-    """A machine has not taken its state back. A node ends, and a supervisor does not start it again."""
+    """A machine's `restore` has failed. The node exits, and a supervisor does not start it again."""
 
     def __init__(self, machine: str, why: str) -> None:
         super().__init__(
@@ -55,6 +55,7 @@ def chunks_of(name: str, machine: StateMachine) -> Iterator[bytes]:
 
 
 def _checked(name: str, machine: StateMachine, given: object) -> Iterator[bytes]:
+    """Yield the non-empty chunks that `snapshot` has returned, as bytes; raise `SnapshotFailed` for anything else."""
     try:
         chunks: Iterator[object] = iter(given)  # type: ignore[call-overload]
     except TypeError as error:
@@ -73,6 +74,7 @@ def _checked(name: str, machine: StateMachine, given: object) -> Iterator[bytes]
 
 @contextmanager
 def _failure_of(name: str, machine: StateMachine) -> Iterator[None]:
+    """Turn an exception of the machine into `SnapshotFailed`."""
     try:
         yield
     except MemoryError:
@@ -103,7 +105,7 @@ def restore(name: str, machine: StateMachine, chunks: Iterable[bytes]) -> None:
     Raises
     ------
     RestoreFailed
-        It has raised, or has not read all of them. An error of `chunks` itself is raised as it is.
+        The machine has raised an exception, or has not read all chunks. An error of `chunks` itself is raised as it is.
     """
     source = _ChunkIterator(chunks)
     try:
@@ -113,8 +115,8 @@ def restore(name: str, machine: StateMachine, chunks: Iterable[bytes]) -> None:
     except BaseException as error:
         reraise_ctrl_c(error)
         source.raise_failure()
-        empty = "" if source.count or next(source, None) else "; it got no chunks, which mean the empty state"
-        raise RestoreFailed(name, f"{_located(error, machine)}{empty}") from error
+        hint = "" if source.count or next(source, None) else "; it got no chunks, which mean the empty state"
+        raise RestoreFailed(name, f"{_located(error, machine)}{hint}") from error
     source.raise_failure()
     if next(source, None) is not None:
         method = with_place("restore()", definition_of(machine.restore))

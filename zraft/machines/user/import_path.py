@@ -15,7 +15,7 @@ from zraft.errors import UnfitMachine
 
 
 class _Pinned:
-    """A finder for ``sys.meta_path`` that knows the files of some modules."""
+    """A finder for ``sys.meta_path`` that imports some modules from fixed files, whatever ``sys.path`` says."""
 
     def __init__(self) -> None:
         self.specs: dict[str, ModuleSpec] = {}
@@ -31,10 +31,11 @@ def look_as_configured(config: Config) -> None:
     """Make the modules of `config.machines` importable; raises as `look_in` does."""
     look_in(config.modules.path, config.machines.values())
     for class_path in config.machines.values():
-        there = [each for each in last_places(config) if find(class_path, [each])][:1]
-        _append(there)
+        # The first of the fallback directories that has the module, if any.
+        fallback = [each for each in last_places(config) if find(class_path, [each])][:1]
+        _append(fallback)
         if _top_name(class_path) in (*sys.stdlib_module_names, "test"):  # No machine is in the standard library.
-            look_in([*config.modules.path, *there], [class_path])
+            look_in([*config.modules.path, *fallback], [class_path])
 
 
 def look_in(directories: Sequence[str], classes: Iterable[str]) -> None:

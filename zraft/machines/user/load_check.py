@@ -47,9 +47,9 @@ def check_defaults(name: str, machine: StateMachine, warn: Callable[[str], None]
 
 
 def spare_of(machine: StateMachine) -> StateMachine | None:
-    """Return a copy of a new machine; None if it holds something that cannot be had twice, such as a file or a lock.
+    """Return a copy of a new machine; None if it holds something that cannot be copied, such as a file or a lock.
 
-    To create a second one instead would repeat whatever its creation does, however long that takes.
+    Calling the constructor a second time instead would repeat its side effects, however long they take.
     """
     if is_adapter(machine):
         return type(machine)(type(machine.state))  # It holds only data.

@@ -1,4 +1,4 @@
-"""Where in the code of a user something has happened: file and line, and tracebacks without the frames of zraft."""
+"""Locates errors in the user's code: file and line, and tracebacks without the frames of zraft."""
 
 import inspect
 import linecache
@@ -12,8 +12,10 @@ from typing import Any
 from zraft.machines.failures import SHOWN_MAX, describe_error
 from zraft.text import one_line
 
-FRAMES_SHOWN_MAX, CAUSES_SHOWN_MAX = 20, 2
-"""A traceback has so many frames of each exception, and so many exceptions that led to the last one."""
+FRAMES_SHOWN_MAX = 20
+"""How many frames of each exception a traceback shows."""
+CAUSES_SHOWN_MAX = 2
+"""How many of the exceptions that led to the last one it shows."""
 _ZRAFT = os.path.dirname(os.path.dirname(os.path.dirname(__file__))) + os.sep
 _STANDARD = (os.path.dirname(os.__file__) + os.sep, "<frozen ")
 _INSTALLED = (f"{os.sep}site-packages{os.sep}", f"{os.sep}dist-packages{os.sep}")
@@ -41,7 +43,8 @@ def place_of(error: BaseException) -> str:
 def definition_of(defined: Any) -> str:
     """Return where a function or class of the user begins; empty if that is not known."""
     try:
-        file, (_, line) = inspect.getfile(inspect.unwrap(defined)), inspect.getsourcelines(defined)
+        file = inspect.getfile(inspect.unwrap(defined))
+        _, line = inspect.getsourcelines(defined)
     except (TypeError, OSError, SyntaxError, ValueError):  # There is no source, or it has changed since.
         return ""
     return "" if file.startswith(_ZRAFT) else _place(file, line)
@@ -54,8 +57,8 @@ def with_place(text: str, place: str) -> str:
 
 def locate_error(error: BaseException) -> str:
     """Return an exception and its place, as one line of limited length."""
-    has_own = isinstance(error, SyntaxError) and error.filename and not error.filename.startswith("<")
-    return with_place(describe_error(error), "" if has_own else place_of(error))
+    names_its_place = isinstance(error, SyntaxError) and error.filename and not error.filename.startswith("<")
+    return with_place(describe_error(error), "" if names_its_place else place_of(error))
 
 
 def traceback_text(error: BaseException, describe: Callable[[BaseException], str] = describe_error) -> str:
@@ -73,6 +76,7 @@ def traceback_text(error: BaseException, describe: Callable[[BaseException], str
 
 
 def _traceback_lines(error: BaseException, describe: Callable[[BaseException], str]) -> list[str]:
+    """Format one exception. A frame that repeats is shown once, and the middle of a long traceback is left out."""
     places = ((frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in walk_tb(error.__traceback__))
     runs = [(place, len(list(same))) for place, same in groupby(places) if not place[0].startswith(_ZRAFT)]
     half = FRAMES_SHOWN_MAX // 2
@@ -85,6 +89,7 @@ def _traceback_lines(error: BaseException, describe: Callable[[BaseException], s
 
 
 def _frame_lines(runs: list[tuple[tuple[str, int, str], int]]) -> list[str]:
+    """Format frames, each given as (file, line, function) and the number of its repetitions."""
     lines = []
     for (file, line, function), count in runs:
         lines.append(f'  File "{file}", line {line}, in {function[:SHOWN_MAX]}')
@@ -96,7 +101,7 @@ def _frame_lines(runs: list[tuple[tuple[str, int, str], int]]) -> list[str]:
 
 
 def is_own_file(file: str) -> bool:
-    """Return whether a file is neither of zraft, nor of Python, nor of an installed package."""
+    """Return whether a file is the user's own: not part of zraft, of Python, or of an installed package."""
     return not _is_installed(file) and not file.startswith((_ZRAFT, *_STANDARD))
 
 

@@ -1,7 +1,10 @@
-"""The users' machines of a node: the schemas of their classes, and the enabled schemas; see `feature_level`.
+"""The users' machines of a node: the schemas of their classes, and the enabled schemas.
+
+Each node *offers* a `Schema` for each of its machines: the version of the class, and the names of its parts (see
+`zraft.machines.schemas`). The leader *enables* what all members offer, by an entry in the log (see `feature_level`).
 
 A machine that is not enabled gets no commands, observes nothing, and is in no snapshot. What is enabled stays so, since
-the log and the snapshots may need it. A node that lacks any of it does not go on.
+the log and the snapshots may need it. A node that lacks any of it stops.
 """
 
 from collections.abc import Callable, Container, Iterable, Mapping
@@ -25,7 +28,7 @@ if TYPE_CHECKING:
     from zraft.machines.replicated.adapter import Adapter
 
 THE_MACHINE = "the machine"
-"""Stands for a machine as a whole, where the names of a schema stand for its parts."""
+"""In a refusal, the name of a machine as a whole; the names of a schema stand for its parts."""
 WAITS = refusal_answer(schema_not_enabled(THE_MACHINE))
 """The answer to any call of a machine that is not enabled."""
 NAMES_SHOWN_MAX = 4
@@ -49,7 +52,8 @@ def schema_of(machine: StateMachine) -> Schema:
 def common(schemas: Iterable[Schema], enabled: Schema | None, replayed: set[str]) -> Schema:
     """Return the schema that `schemas` have in common; for `replayed`, see `Offer.replayed`.
 
-    A field that is new since `enabled` is left out while its defaults differ: stored records would begin with these.
+    A field that is new since `enabled` is left out while the nodes have different defaults for it, because each node
+    would fill its stored records with its own default.
     """
     given = list(schemas)
     shared = _combined(given, min, set.intersection)
@@ -57,15 +61,14 @@ def common(schemas: Iterable[Schema], enabled: Schema | None, replayed: set[str]
         return lasting(shared, replayed)
     if shared == enabled:
         return shared
-    disputed = {
+    with_differing_defaults = {
         name.partition(AS)[0] for each in given for name in each.all_names - shared.all_names if AS_DEFAULT in name
     }
-    owners = {name.partition(AS)[0].rpartition(".")[0] for name in enabled.all_names}
-    new = {name for name in shared.all_names - enabled.all_names if name.rpartition(".")[0] in owners}
-    held = new & disputed
-    return lasting(
-        _without(shared, {name for name in shared.all_names if name.partition(AS)[0] in held}), new | replayed
-    )
+    enabled_records = {name.partition(AS)[0].rpartition(".")[0] for name in enabled.all_names}
+    new_fields = {name for name in shared.all_names - enabled.all_names if name.rpartition(".")[0] in enabled_records}
+    postponed = new_fields & with_differing_defaults
+    dropped = {name for name in shared.all_names if name.partition(AS)[0] in postponed}
+    return lasting(_without(shared, dropped), new_fields | replayed)
 
 
 def lasting(schema: Schema, needed: Container[str]) -> Schema:
@@ -74,8 +77,8 @@ def lasting(schema: Schema, needed: Container[str]) -> Schema:
     A node offers them all the same: `common` compares them, and a leader of zraft 0.12 may ask for them.
     """
     varying = (each.removesuffix(AS_VARYING) for each in schema.extras if each.endswith(AS_VARYING))
-    marks = tuple(each + AS_DEFAULT for each in varying if each not in needed)
-    return _without(schema, {name for name in schema.all_names if name.startswith(marks)}) if marks else schema
+    prefixes = tuple(each + AS_DEFAULT for each in varying if each not in needed)
+    return _without(schema, {name for name in schema.all_names if name.startswith(prefixes)}) if prefixes else schema
 
 
 def _without(schema: Schema, dropped: set[str]) -> Schema:
@@ -86,21 +89,24 @@ def _without(schema: Schema, dropped: set[str]) -> Schema:
 
 
 def merged(known: Schemas, more: Schemas) -> Schemas:
-    """Return what either has."""
+    """Return the union of two sets of schemas, with the higher version of each machine."""
     return known | {name: _combined([known.get(name, each), each], max, set.union) for name, each in more.items()}
 
 
 def _combined(schemas: list[Schema], pick: Callable[[list[int]], int], join: Callable[..., set[Any]]) -> Schema:
+    """Return the union or the intersection of schemas: `join` combines their names, and `pick` their versions."""
     if all(each == schemas[0] for each in schemas):
         return schemas[0]
     from zraft.machines.replicated.narrowing import packed, unpacked  # noqa: PLC0415 - most nodes have no class
 
-    names = join(*(set(e.names) for e in schemas))
-    all_names = join(*(set(e.all_names) for e in schemas))
+    names = join(*(set(each.names) for each in schemas))
+    all_names = join(*(set(each.all_names) for each in schemas))
     annotations = packed(join(*(unpacked(each.annotations) for each in schemas)))
-    older = join(*(set(each.names + each.details) for each in schemas))
-    first, details, extras = (tuple(sorted(each)) for each in (names, older - names, all_names - older))
-    return Schema(pick([each.version for each in schemas]), first, details, annotations, extras)
+    names_and_details = join(*(set(each.names + each.details) for each in schemas))
+    basic, details, extras = (
+        tuple(sorted(each)) for each in (names, names_and_details - names, all_names - names_and_details)
+    )
+    return Schema(pick([each.version for each in schemas]), basic, details, annotations, extras)
 
 
 def listed(names: list[str]) -> str:
@@ -110,7 +116,10 @@ def listed(names: list[str]) -> str:
 
 
 def not_mounted(name: str, holder: str) -> UnfitMachine:
-    """Return the error of a node that lacks a machine; `holder` says what needs it."""
+    """Return the error of a node that lacks a machine.
+
+    `holder` begins the sentence, and says what needs the machine.
+    """
     return UnfitMachine(
         f"{holder} the state machine {name!r}, which this node does not have; mount it here as on the other nodes "
         f"(machines, in the configuration, or zraft cluster up --machine). {_AFRESH}"
@@ -124,9 +133,12 @@ class OwnMachines:
         self._mounted = set(machines)
         self._machines = {name: each for name, each in sorted(machines.items()) if name not in DESCRIBERS}
         self.offered: Schemas = {name: schema_of(each) for name, each in self._machines.items()}
-        """What their classes can do on this node."""
+        """The schemas of their classes on this node."""
         self.enabled: Schemas = {}
-        """Part of the replicated state. It is replaced, and never changed."""
+        """The schemas that the cluster has enabled; part of the replicated state.
+
+        The dict is replaced, never changed.
+        """
         self.classes = {name: each for name, each in self._machines.items() if is_adapter(each)}
         """Those that are `Replicated` classes."""
         self.ungated = frozenset(self._machines.keys() - self.classes.keys())
@@ -174,13 +186,19 @@ class OwnMachines:
                 self.classes[name].follow(schema, is_first=name not in before)
 
     def forget_observations(self) -> None:
-        """Empty the machines that are not enabled. One that was mounted later has observed the log on its own."""
+        """Empty the observers that are not enabled.
+
+        What they have observed so far may differ between nodes, because some may have mounted them later.
+        """
         for name, machine in self._machines.items():
             if name not in self.enabled and isinstance(machine, Observer):
                 restore(name, machine, ())
 
     def require(self, schemas: Schemas, before: Schemas | None = None) -> None:
-        """Raise `UnfitMachine`, with the fix, unless this node can run these schemas, after the enabled or `before`."""
+        """Raise `UnfitMachine`, with the fix, unless this node can run these schemas.
+
+        `before` has the schemas that precede them in the log; by default the enabled ones.
+        """
         for name, schema in schemas.items():
             if name not in self._machines:
                 raise not_mounted(name, "the cluster uses")
@@ -203,7 +221,10 @@ class OwnMachines:
                 _require_fit(name, machine, schema, (before or self.enabled).get(name, Schema()))
 
     def check_log(self, entries: Iterable[Entry], level: int) -> None:
-        """Raise `UnfitMachine` now if it would be raised while entries are applied; they begin at a feature level."""
+        """Raise `UnfitMachine` now if applying these entries would raise it.
+
+        `level` is the feature level before them.
+        """
         known = self.enabled
         for entry in entries:
             name = _machine_of(entry)
@@ -228,6 +249,7 @@ class OwnMachines:
 
 
 def _require_fit(name: str, machine: "Adapter", schema: Schema, before: Schema) -> None:
+    """Raise `UnfitMachine` if a class has all names of a schema, but its defaults or annotations do not fit it."""
     if lost := machine.offer.lost_defaults(schema, before):
         raise UnfitMachine(
             f"the class of the state machine {name} has a default that varies, and a replay of the log needs the first"
@@ -247,7 +269,7 @@ def _require_fit(name: str, machine: "Adapter", schema: Schema, before: Schema) 
 
 
 def check_additions(name: str, machine: "Adapter", schema: Schema) -> None:
-    """Raise `UnfitMachine` for what is new since a schema: a table, or a field that would differ on each node."""
+    """Raise `UnfitMachine` if a class has gained a table of SQLModel, or a varying default, since `schema`."""
     if tables := machine.offer.tables(schema):
         raise UnfitMachine(*(f"the state machine {name} cannot store {each}" for each in tables))
     if varying := machine.offer.varying(schema):
