@@ -62,10 +62,12 @@ class History:
         first = bisect_right(self._elections, after, key=lambda election: election.term)
         end = min(first + PAGE_MAX, len(self._elections))
         if term is not None:
-            end = first + (first < end and self._elections[first].term == term)
+            is_found = first < end and self._elections[first].term == term
+            end = first + is_found  # The page has that one election, or none.
         return first, end
 
     def _leadership(self, position: int) -> Leadership:
+        """Return the leadership that began with the election at `position`, and ended with the next one."""
         election = self._elections[position]
         own = (election.ballot.leader, election.term, election.ballot.wall_ms, election.time_ms)
         if position + 1 == len(self._elections):
