@@ -21,13 +21,18 @@ from zraft.wire.decoding import lazy_decoder
 
 MACHINE = "zraft/keys"
 """The name under which the keys are mounted. No machine of a user can have a slash in its name."""
-MONITOR, READ, WRITE, ADMIN, JOIN = ROLES = ("monitor", "read", "write", "admin", "join")
+MONITOR = "monitor"
+READ = "read"
+WRITE = "write"
+ADMIN = "admin"
+JOIN = "join"
+ROLES = (MONITOR, READ, WRITE, ADMIN, JOIN)
 """Each of the first four may do what the one before it may, and more. `JOIN` is the role of tokens."""
 KEYS_MAX = 10_000
 """How many keys and tokens a cluster may have together."""
 PREFIX_BYTES_MAX = 512
 LASTS_MS_MAX = 1 << 40
-"""About 35 years."""
+"""The longest lifetime of a key that expires: about 35 years."""
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 _PUBLIC = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 """32 bytes in base64, in the one way in which they can be written."""
@@ -59,7 +64,7 @@ class Create(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=0, forb
     role: str
     prefix: bytes = b""
     lasts_ms: _Ms = 0
-    """0 for no end."""
+    """The lifetime of the key; 0 if it never expires."""
     now_ms: _Ms = 0
     """The leader fills in its wall clock. Cluster time would not do: it stands still while there is no leader."""
 

@@ -1,6 +1,7 @@
 """Who may send what: one table for all kinds of request, and for the commands and queries of all machines.
 
-The secret of the nodes is not looked up here: it may do everything. What has no row needs the role ``admin``.
+The secret of the nodes is not looked up here: it may do everything. Anything that is not listed needs the role
+``admin``.
 
 A node checks a request, and the machine that it is for, when it arrives (`zraft.replica.requests.access`). The
 key-value store checks each of its commands and queries when it carries that out (`zraft.machines.kv.confinement`). So
@@ -21,15 +22,16 @@ _RANKS = {MONITOR: 1, READ: 2, WRITE: 3, ADMIN: 4}
 
 
 class Rule(NamedTuple):
-    """Who may send one kind of thing."""
+    """The permission that one kind of request, command or query needs."""
 
     role: str
-    """The least role."""
+    """The lowest role that may send it."""
     what: str
-    """What it does, for a refusal."""
+    """The action in words, for the text of a refusal."""
     with_prefix: bool = False
-    """Whether a key with a prefix may too; it is then confined to that."""
+    """Whether a key with a prefix may send it too; the key is then confined to its prefix."""
     for_tokens: bool = False
+    """Whether a join token may send it."""
 
     def refusal(self, key: Key) -> str:
         """Return why a key may not send it; empty if it may."""
@@ -45,7 +47,7 @@ class Rule(NamedTuple):
 
 
 UNLISTED = Rule(ADMIN, "send this")
-"""For what has no row."""
+"""The rule for anything that is not listed."""
 WRITING = Rule(WRITE, "write", with_prefix=True)
 READING = Rule(READ, "read values", with_prefix=True)
 LOG = Rule(MONITOR, "read the log")
@@ -54,7 +56,7 @@ LOG = Rule(MONITOR, "read the log")
 The values of arguments are shown only with `OWN_QUERIES`.
 """
 SETTINGS = Rule(ADMIN, "read the settings")
-"""For that part of a status. Other keys get the status without it."""
+"""The rule for the settings in a status. Other keys get the status without them."""
 RENEWING = Rule(WRITE, "keep leases alive", with_prefix=True)
 """For a `KeepAlive` that renews."""
 
@@ -91,9 +93,9 @@ COMMANDS: dict[str, Rule] = {
     history.MACHINE: UNLISTED,
     keys.MACHINE: Rule(ADMIN, "create or revoke keys and tokens"),
 }
-"""By machine."""
+"""The rule for the commands of each built-in machine."""
 OWN_COMMANDS = Rule(WRITE, "send commands to other machines than the store")
-"""For the machines of users."""
+"""The rule for the commands of users' machines."""
 
 QUERIES: dict[str, Rule] = {
     kv.MACHINE: READING,
@@ -104,9 +106,9 @@ QUERIES: dict[str, Rule] = {
     history.MACHINE: Rule(MONITOR, "read the history"),
     keys.MACHINE: Rule(ADMIN, "list keys"),
 }
-"""By machine."""
+"""The rule for the queries of each built-in machine."""
 OWN_QUERIES = Rule(READ, "query other machines than the store")
-"""For the machines of users."""
+"""The rule for the queries of users' machines."""
 
 STORE: dict[type, Rule] = {
     kv.Get: READING,
