@@ -228,6 +228,7 @@ def step_along(way: Vector) -> Vector:
 
 
 def _part(coordinate: int, whole: int) -> int:
+    """Scale one coordinate of a vector of length `whole` down to the length of one step."""
     size = abs(coordinate) * STEP // whole  # Rounds towards 0 for both signs, so that no step is too long.
     return size if coordinate > 0 else -size
 
@@ -255,6 +256,7 @@ def shown(vector: Vector) -> str:
 
 
 def _thousandths(number: Number) -> int:
+    """Convert a user's coordinate to thousandths of a unit; raise `InvalidRequest` if it is not on the plane."""
     if isinstance(number, str) and not _PLAIN.fullmatch(number):
         raise _no_number(number)
     if isinstance(number, int) and abs(number) > LIMIT:

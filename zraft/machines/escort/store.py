@@ -153,6 +153,7 @@ class Escort:
         return row
 
     def _head(self) -> NodeId:
+        """Return the node at the head; raise `InvalidRequest` before the first election."""
         if self._state.head is None:
             raise InvalidRequest("there is no head to move: nobody was ever elected")
         return self._state.head
@@ -164,7 +165,7 @@ class Escort:
         refusal = commands.pace_error(every_ms)
         if refusal is not None:
             raise InvalidRequest(refusal)
-        self._head()
+        self._head()  # Raises if there is none.
         state = self._state
         state.marches += 1
         arrived = state.position == to
@@ -180,6 +181,7 @@ class Escort:
         return self._move(commands.step_along(commands.subtract(march.goal, self._state.position)), at)
 
     def _place(self, places: Place) -> list[NodeId]:
+        """Give each member its proposed place, unless it has one or the place is taken; return those that got one."""
         state = self._state
         placed = []
         for node, place in places.offsets.items():
@@ -228,7 +230,8 @@ class Escort:
         head = next(remaining, None)
         state = _State() if head is None else _decode_state(head)
         rows = [row for chunk in remaining for row in _decode_rows(chunk)]
-        self._state, self._rows = state, deque(rows, maxlen=self._rows.maxlen)
+        self._state = state
+        self._rows = deque(rows, maxlen=self._rows.maxlen)
 
 
 def _chunks(head: bytes, rows: list[Row]) -> Iterator[bytes]:
