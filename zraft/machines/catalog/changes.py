@@ -1,8 +1,8 @@
 """The records and events of the catalog in the order of their revisions, for fetches and snapshots.
 
-The `Journal` has one event for each revision. Its wall-clock times are the same on every node: a leader's ballot has
-the time of its own clock, and cluster time tells how much has passed since then. If the clock of the next leader is
-behind, this time goes back. The revision never does.
+The `Ledger` has the records, also deleted ones. The `Journal` has one event for each revision. Its wall-clock times are
+the same on every node: a leader's ballot has the time of its own clock, and cluster time tells how much has passed
+since then. If the clock of the next leader is behind, this time goes back. The revision never does.
 """
 
 from bisect import bisect_right

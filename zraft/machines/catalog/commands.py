@@ -304,7 +304,12 @@ def describe(command: bytes, *, with_values: bool = True) -> str:
             key = ProducerKey((decoded.broker.broker, decoded.producer_id))
         case _:
             key = decoded.key
-    verb = "delete" if type(decoded) is Delete else "register" if isinstance(decoded, Register) else "change"
+    if type(decoded) is Delete:
+        verb = "delete"
+    elif isinstance(decoded, Register):
+        verb = "register"
+    else:
+        verb = "change"
     fields = [
         f"{name}={_shown(value)}" if with_values else f"{name}=..({len(msgspec.msgpack.encode(value))} B)"
         for name, value in _given(decoded)
@@ -362,10 +367,10 @@ def check(command: Command, *, only_simple_names: bool = False) -> None:
 
 def check_partition(partition: Partition) -> None:
     """Raise InvalidRequest if the fields of a partition contradict each other."""
-    strange = [each for each in partition.isr if each not in partition.replicas]
-    if strange:
+    not_replicas = [each for each in partition.isr if each not in partition.replicas]
+    if not_replicas:
         raise InvalidRequest(
-            f"isr names {_listed(strange)}, which replicas ({_listed(partition.replicas)}) do not: "
+            f"isr names {_listed(not_replicas)}, which replicas ({_listed(partition.replicas)}) do not: "
             "a replica in sync must be a replica"
         )
     if partition.leader is not None and partition.leader not in partition.isr:
@@ -405,7 +410,7 @@ def _check_gives_something(change: ChangeBroker | ChangePartition) -> None:
 def is_name(text: str) -> bool:
     """Return whether a topic can have this name, unless it looks like a uuid.
 
-    `str.isprintable` differs between Pythons.
+    This avoids `str.isprintable`, whose result differs between versions of Python.
     """
     return not _UNSHOWABLE.search(text) and 0 < len(text.encode()) <= NAME_CHARS_MAX and text not in (".", "..")
 

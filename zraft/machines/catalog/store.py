@@ -51,11 +51,11 @@ from zraft.machines.machine import Applied
 from zraft.machines.quota import Quota
 from zraft.raft.types import Ballot, Membership
 
-RECORD_BYTES, BROKER_ID_BYTES = 800, 40
-"""What the quota counts for a record beyond its texts, and for each number in the lists of a partition.
-
-Replicas decide by these sizes.
-"""
+# All nodes must refuse the same commands, so these two sizes are fixed.
+RECORD_BYTES = 800
+"""What the quota counts for a record, in addition to its texts."""
+BROKER_ID_BYTES = 40
+"""What it counts for each broker id in the lists of a partition."""
 _DEFAULT_BOUNDS = Bounds()
 _Name = TypeVar("_Name")
 _encode = commands.encode
@@ -163,6 +163,7 @@ class Catalog:
         return self._register(key, new, self._bounds.producers_max, at)
 
     def _register(self, key: Key, new: Callable[[str], Record], count_max: int, at: Applied) -> Record:
+        """Return the record with this key. If there is none, add the one that `new` creates from a uuid."""
         found = self._find(key)
         if found is not None:
             return found
@@ -182,6 +183,7 @@ class Catalog:
         self._journal.add(self._ledger.revision, verb, record, command_line_key(record, self._ledger.get), at)
 
     def _find_referenced(self, key: Key) -> Record:
+        """Return the topic or broker that a new record refers to; raise `InvalidRequest` if it does not exist."""
         record = self._find(key)
         if record is None:
             kind = commands.kind_of(key)
@@ -244,6 +246,7 @@ class Catalog:
         return self._change(producer, _replace(producer, broker_epoch=broker.epoch), at)
 
     def _change(self, before: Record, after: Record, at: Applied) -> Record:
+        """Replace a record in a new revision; return the new record."""
         self._quota.check(_size_of(after) - _size_of(before))
         self._ledger.revision += 1
         self._index.remove(before)
@@ -266,21 +269,21 @@ class Catalog:
     def _refuse_while_referred_to(self, key: Key, record: Record) -> None:
         partitions, producers = self._index.references(record)
         counts = []
-        lists = []
+        list_commands = []
         if partitions:
             counts.append(f"{partitions:,} partition{'s' if partitions > 1 else ''}")
             flag = (
                 f"--topic {shlex.quote(record.name)}" if type(record) is Topic else f"--broker-id {_broker_id(record)}"
             )
-            lists.append(f"zraft catalog partition list {flag}")
+            list_commands.append(f"zraft catalog partition list {flag}")
         if producers:
             counts.append(f"{producers:,} producer{'s' if producers > 1 else ''}")
-            lists.append(f"zraft catalog producer list --broker {_broker_id(record)}")
+            list_commands.append(f"zraft catalog producer list --broker {_broker_id(record)}")
         if counts:
             verb = "refers" if partitions + producers == 1 else "refer"
             raise InvalidRequest(
                 f"{describe_key(key)}: {' and '.join(counts)} {verb} to it; delete or change those first"
-                f" ({', '.join(lists)})"
+                f" ({', '.join(list_commands)})"
             )
 
     # Queries
@@ -348,7 +351,7 @@ class Catalog:
 def _size_of(record: Record) -> int:
     """Return what a record counts for the quota.
 
-    Registration changes come of themselves, and have a bound of their own.
+    Registration changes count nothing: the catalog creates them itself, and limits their number.
     """
     match record:
         case Broker():
@@ -362,6 +365,7 @@ def _size_of(record: Record) -> int:
 
 
 def _given(change: ChangeBroker | ChangePartition) -> dict[str, object]:
+    """Return the fields that a change sets, by name."""
     fields = msgspec.structs.asdict(change).items()
     return {name: value for name, value in fields if name != "key" and value is not None}
 
@@ -379,6 +383,7 @@ def _broker_id(record: Record) -> int:
 
 
 def _owner(record: Record) -> str | None:
+    """Return the uuid of the topic or broker to which a record belongs, if any."""
     if type(record) is Partition:
         return record.topic_uuid
     if type(record) is Producer or type(record) is RegistrationChange:
