@@ -11,6 +11,7 @@ From feature level 1 on, there are also:
 6. `ranges`, `transactions` and `changes`: how ranges are read, transactions carried out, and changes found.
 7. `branches` and `cost_estimate`: whether a transaction is well formed, and whether it stays within its limits.
 8. `range_index`: which watches a change concerns.
+9. `confinement`: whether a client's role and prefix allow a command or query.
 
 All that may take long is `zraft.machines.work.Work`. While it pauses, nothing else reads or changes the store.
 """

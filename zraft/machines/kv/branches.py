@@ -1,4 +1,4 @@
-"""Whether a transaction is well formed: what can be said of all its branches without a look at the store."""
+"""Checks that a transaction is well formed: the rules for all its branches that do not depend on the store."""
 
 from zraft.errors import DuplicateKey, EmptyKey, InvalidRequest, TooManyOperations
 from zraft.machines.feature_level import QUOTA, WHOLE_TRANSACTIONS
@@ -38,7 +38,10 @@ def _too_many() -> TooManyOperations:
 
 
 def _measure(operations: list[Operation], depth: int) -> Work[tuple[int, int]]:
-    """Return the number of operations in a branch: with the larger branch of each nested transaction, and with both."""
+    """Count the operations of a branch in two ways.
+
+    The first number includes only the larger branch of each nested transaction, and the second includes both.
+    """
     if depth > OPERATIONS_MAX or len(operations) > OPERATIONS_MAX:
         raise _too_many()
     longest = total = len(operations)
@@ -57,12 +60,13 @@ def _touched(operations: list[Operation], level: int) -> Work[Touched]:
     parts: list[Touched] = []
     for each in operations:
         if isinstance(each, Transaction):
-            then, gone = yield from _touched(each.then, level)
-            otherwise, lost = yield from _touched(each.otherwise, level)
-            parts.append((then | otherwise, gone + lost))  # Only one of the two branches runs.
+            then_written, then_removed = yield from _touched(each.then, level)
+            otherwise_written, otherwise_removed = yield from _touched(each.otherwise, level)
+            # Only one of the two branches runs, so both may touch the same key.
+            parts.append((then_written | otherwise_written, then_removed + otherwise_removed))
             yield
             continue
-        if level >= QUOTA:  # Before, only the branch that runs was checked.
+        if level >= QUOTA:  # Below that level, only the branch that runs is checked.
             check_step(each)
         if isinstance(each, Write):
             parts.append(({each.key}, []))
@@ -70,14 +74,17 @@ def _touched(operations: list[Operation], level: int) -> Work[Touched]:
             parts.append((set(), [(each.key, end_of(each.key, each.end))]))
     if not parts:
         return set(), []
-    # Of a nested transaction only one branch runs, so it cannot clash with itself. Level 1 refuses that too.
+    # Only one branch of a nested transaction runs, so it cannot conflict with itself. Level 1 refuses it all the same.
     if len(parts) == 1 and level >= WHOLE_TRANSACTIONS:
         return parts[0]
     return (yield from _joined(parts, level))
 
 
 def _joined(parts: list[Touched], level: int) -> Work[Touched]:
-    """Refuse operations that write a key twice, or write and remove it. Removing it twice does no harm."""
+    """Merge what the operations touch; raise `DuplicateKey` if two write a key, or one writes and one removes it.
+
+    Removing a key twice does no harm.
+    """
     written = set[bytes]().union(*(keys for keys, _ in parts))
     clashes = len(written) < sum(len(keys) for keys, _ in parts)
     ordered = sorted(written)

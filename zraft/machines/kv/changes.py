@@ -15,7 +15,7 @@ from zraft.machines.work import SLICE_ITEMS, Work
 REVISIONS_MAX = 10_000
 """How many revisions one answer looks at."""
 NEWS_BYTES_MAX = (16 << 20) - (128 << 10)
-"""So many bytes of entries fit into a message. A longer revision comes in parts."""
+"""How many bytes of entries fit into one message. A longer revision is sent in parts."""
 
 
 class _Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -42,7 +42,10 @@ class News(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def read(space: KeySpace, query: WatchRest, term: int) -> Work[News]:
-    """Return what is known now; `next` is after the store's revision if that is all."""
+    """Return the changes that a watch asks for, as far as they fit into one answer.
+
+    If there are no more changes, `News.next` is the revision after the store's current one.
+    """
     history = space.history
     assert history is not None, "called below feature level 1"
     first = query.first or space.revision + 1
@@ -63,10 +66,10 @@ def read(space: KeySpace, query: WatchRest, term: int) -> Work[News]:
 
 
 def _wanted(changed: Sequence[Change], revision: int, query: WatchRest) -> Work[tuple[list[_Change], int]]:
-    """Return the changes of a revision that the client lacks, and their size; it stops once they are too long."""
+    """Return the watched changes of a revision that the client lacks, and their size; stop above `NEWS_BYTES_MAX`."""
     found: list[_Change] = []
     size = 0
-    known = query.known if revision == query.first else 0
+    to_skip = query.known if revision == query.first else 0
     for number, change in enumerate(changed, revision):
         if not number % SLICE_ITEMS:
             yield
@@ -74,8 +77,8 @@ def _wanted(changed: Sequence[Change], revision: int, query: WatchRest) -> Work[
             break
         if not is_in(query.ranges, change[0]):
             continue
-        known -= 1
-        if known < 0:
+        to_skip -= 1
+        if to_skip < 0:
             found.append(_change(change, revision, query.previous))
             size += found[-1].size
     return found, size
@@ -88,6 +91,7 @@ def _part(changes: list[_Change], revision: int, term: int) -> News:
 
 
 def _change(change: Change, revision: int, wants_previous: bool) -> _Change:
+    """Encode a change for a watch. The previous entry is left out if both together would not fit into a message."""
     key, before, after = change
     shown = after if after is not None else with_lease_field(KeyValue(key, b"", 0, revision, 0))
     fits = len(shown) + len(before or b"") <= NEWS_BYTES_MAX

@@ -160,9 +160,9 @@ class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
 OPERATIONS_MAX = 128
 """Maximum number of conditions, and of operations in each branch of a transaction, nested ones included."""
 CHANGES_MAX = 10_000
-"""How many leases a `KeepAlive` names, and how many ranges a `Watch`.
+"""Maximum number of leases in a `KeepAlive`, and of ranges in a `Watch`.
 
-Below feature level 3 also how many keys one command may change, a condition may compare, and a lease may have.
+Below feature level 3, it also limits the keys that one command changes, a condition compares, or a lease has.
 """
 READ_BYTES_MAX = 1 << 20
 """How much a transaction may read below feature level 3."""
@@ -177,10 +177,14 @@ STORE_BYTES_MAX = 1 << 30
 """The quota that a leader proposes by default."""
 HISTORY_BYTES_MAX = 64 << 20
 """Default limit of the history, until the log has a `SetHistoryLimit`."""
-USER_NAME_MAX, USER_PREFIXES_MAX = 256, 64
-"""The length of the name of a `User`, and the number of its prefixes."""
-LEASE_S_MIN, LEASE_S_MAX = 2, 9_000_000_000
-"""Shorter leases are granted for the minimum; longer ones are refused."""
+USER_NAME_MAX = 256
+"""Maximum length of the name of a `User`."""
+USER_PREFIXES_MAX = 64
+"""Maximum number of its prefixes."""
+LEASE_S_MIN = 2
+"""A shorter lease is granted for this time."""
+LEASE_S_MAX = 9_000_000_000
+"""A longer lease is refused."""
 _U63 = msgspec.Meta(ge=0, le=(1 << 63) - 1)
 _Number = Annotated[int, _U63]
 
@@ -413,7 +417,7 @@ class Watch(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unkno
     """Waits for changes of some keys; the result is a `News`.
 
     Each answer says where to go on. So a client misses nothing and gets nothing twice, on any node,
-    and a slow client costs a node no more than the query that it does not ask.
+    and a node buffers nothing for a slow client.
     """
 
     first: _Number
@@ -529,7 +533,7 @@ class Expire(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=17, for
 
 
 COUNTS = range(-(1 << 63), 1 << 63)
-"""The numbers of an `Increment`."""
+"""The range of the values that an `Increment` accepts and produces."""
 
 Command = (
     Put
@@ -571,8 +575,10 @@ _decode_for_user = msgspec.msgpack.Decoder(_ForUser).decode
 _FOR_USER = b"\x93\x0d"
 """How a `_ForUser` begins: an array of three, and its tag."""
 
-UNKNOWN_COMMAND, UNKNOWN_QUERY = "not a command of kv", "not a query of kv"
-"""The answers to everything that a version does not know; they must stay."""
+UNKNOWN_COMMAND = "not a command of kv"
+"""The refusal of any command that a version does not know. All versions must agree on it, so it must not change."""
+UNKNOWN_QUERY = "not a query of kv"
+"""The same for a query."""
 EMPTY_CONDITION = "neither a value nor what is expected: that would change nothing; give one of them"
 EMPTY_KEY = "the key is empty; give it at least one byte"
 _KEY_SHOWN_MAX = 64
@@ -653,7 +659,8 @@ def _describe_decoded(decoded: Command) -> str:
 
 
 def _describe_newer(command: Command) -> str:
-    text = "free history"
+    """Describe a command that needs feature level 1 or later."""
+    text = "free history"  # For `Sweep`, the only command without a case.
     match command:
         case Transaction(conditions=conditions, then=then, otherwise=otherwise):
             text = f"transaction: {len(conditions)} conditions, {len(then)} or {len(otherwise)} operations"
@@ -695,7 +702,9 @@ def printable(key: bytes) -> str:
     A backslash is doubled. ``\xff`` is one byte, and ``\u00a0`` a character in UTF-8.
     """
     text = key.decode("utf-8", "surrogateescape").replace("\\", "\\\\")
-    return text if text.isprintable() else "".join(char if char.isprintable() else _escaped(char) for char in text)
+    if text.isprintable():
+        return text
+    return "".join(char if char.isprintable() else _escaped(char) for char in text)
 
 
 def printable_word(key: bytes) -> str:

@@ -1,13 +1,16 @@
-"""Holds a command or query of the store against its sender: the role of its key, prefixes, and the owners of leases.
+"""Checks that the sender of a command or query may send it: by its role, its prefixes, and the owners of leases.
 
-A key may have a prefix, and the user of a gateway several. The rules are the same, and both must be met.
+The *sender* is a client's access `Key`, or the `User` for whom a gateway acts. A sender with a prefix is *confined*: it
+may use only the keys of the store that begin with it. A `Key` may have one prefix, and a `User` several. The rules are
+the same for both, and a request with both must satisfy both.
 
-A command is checked when it is applied. Only then is it known whose lease a number stands for, and a refusal leaves the
-other commands of its batch alone. All branches of a transaction are checked, whichever would run.
+A command is checked when it is applied. Only then is it known who owns a lease, and a refusal does not affect the other
+commands of its batch. All branches of a transaction are checked, whichever would run.
 
-A sender without a prefix may use every lease: it could remove the entries of each anyway.
+A sender without a prefix may use every lease, since it could remove the entries of each anyway.
 
-The record of a `once` lies outside all prefixes. A sender may use it if the name of the `once` lies under its prefix.
+The key that records the success of a client's `once` call lies outside all prefixes. A sender may use that key if the
+name of the `once` lies under its prefix.
 """
 
 from collections.abc import Mapping
@@ -43,12 +46,12 @@ _SHOWN_MAX = 64
 
 
 class Bounds(NamedTuple):
-    """What confines one sender."""
+    """A sender, and the prefixes to which it is confined."""
 
     sender: Key | User
     prefixes: tuple[bytes, ...]
     has_once: bool = True
-    """False below feature level 6."""
+    """Whether the sender may also use the keys of its `once` calls; False below feature level 6."""
 
     def __str__(self) -> str:
         return f"the {'user' if isinstance(self.sender, User) else 'key'} {self.sender.name}"
@@ -59,7 +62,7 @@ class Bounds(NamedTuple):
 
 
 def bounds_of(key: Key | None, user: User | None) -> list[Bounds]:
-    """Return the bounds of those that have a prefix."""
+    """Return the `Bounds` of `key` and of `user`, for each of them that has a prefix."""
     found = [Bounds(key, (key.prefix,))] if key is not None and key.prefix else []
     return [*found, Bounds(user, user.prefixes)] if user is not None and user.prefixes else found
 
@@ -81,6 +84,7 @@ def check(
 
 
 def _check_within(asked: Command | Query, bounds: Bounds, leases: Mapping[int, Lease]) -> Work[None]:
+    """Raise `AccessDenied` unless all keys and leases that a request uses are within the bounds."""
     match asked:
         case Put() | Delete() | CompareAndSet() | Get() | Increment() | TimeLeft():
             check_range(bounds, asked.key)
@@ -101,7 +105,7 @@ def _check_within(asked: Command | Query, bounds: Bounds, leases: Mapping[int, L
 def check_keep_alive(asked: KeepAlive, key: Key | None, user: User | None, leases: Mapping[int, Lease]) -> None:
     """Raise `AccessDenied` unless `key` and `user` may send the keep-alive.
 
-    Whoever knows the number of a lease may ask for its TTL.
+    Any client that knows the number of a lease may ask for its TTL.
     """
     if not asked.renews:
         return
@@ -124,6 +128,7 @@ def visible_leases(bounds: Bounds, leases: Mapping[int, Lease]) -> Work[dict[int
 
 
 def _has_under(lease: Lease, prefixes: tuple[bytes, ...]) -> Work[bool]:
+    """Return whether a lease has a key under one of the prefixes."""
     for number, part in enumerate(sliced(lease.keys)):
         if number:
             yield
@@ -157,13 +162,12 @@ def check_range(bounds: Bounds, start: bytes, end: bytes | None = None) -> None:
     if bounds.has_once and end is None and start.startswith(tuple(map(commands.once_key, bounds.prefixes))):
         return
     shown = printable(start[:_SHOWN_MAX])
-    asked = (
-        shown
-        if end in (None, start + b"\0")
-        else f"the range from {shown}"
-        if start.strip(b"\0")
-        else "the whole store"
-    )
+    if end in (None, start + b"\0"):
+        asked = shown
+    elif start.strip(b"\0"):
+        asked = f"the range from {shown}"
+    else:
+        asked = "the whole store"
     allowed = " or ".join(map(printable, bounds.prefixes))
     raise AccessDenied(f"{bounds} may use only what begins with {allowed}; {asked} goes beyond that")
 

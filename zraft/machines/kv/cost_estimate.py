@@ -28,11 +28,11 @@ from zraft.machines.work import Work
 KEYS_MAX = 50_000
 """How many keys a transaction may look at below feature level 3."""
 RETURNED_BYTES_MAX = 17 << 20
-"""How much it may read from level 3 on: twice the largest entry that any configuration allows, and some more."""
+"""How much a transaction may read from level 3 on: a little over twice the largest configurable entry."""
 BYTES_PER_KEY = 8_192
-"""So many bytes of an entry count as one more key."""
+"""Looking at this many bytes of an entry costs as much as looking at one more key."""
 CHANGES_PER_KEY = 8
-"""To read a range at an old revision, so many later changes count as one key."""
+"""In a read at an old revision, this many later changes cost as much as looking at one key."""
 
 
 def reads_too_much(bytes_max: int, more: str = "") -> TooLarge:
@@ -41,7 +41,7 @@ def reads_too_much(bytes_max: int, more: str = "") -> TooLarge:
 
 
 def check_changed(count: int) -> None:
-    """Refuse to change so many keys below feature level 3, if they are too many."""
+    """Raise `TooLarge` if a command would change more keys than the feature levels below 3 allow."""
     if count > CHANGES_MAX:
         raise TooLarge(f"this would change {count:,} keys; {CHANGES_MAX:,} at a time")
 
@@ -70,12 +70,14 @@ class CostEstimate:
         self._draft = Draft(space)
         """The entries that the operations so far would leave."""
         self._pages: dict[int, RangePage] = {}
-        """What ranges have read, by their `id`."""
+        """The result of each `Range` so far, by the `id` of that operation, so that it need not be read again."""
         self._changed = 0
         self._read_bytes = 0
         self._growth = 0
         self.looked_at = 0
+        """How many keys the transaction has looked at so far, with the surcharges for long values and old revisions."""
         self.kept_bytes = 0
+        """The size of the values that writes with `keep_value` must copy."""
 
     def compare(self, key: bytes, end: bytes | None) -> Work[None]:
         """Count a condition on a range."""
@@ -96,7 +98,7 @@ class CostEstimate:
     def check_room(self, quota: Quota) -> Work[None]:
         """Raise `StoreFull` if the store would grow beyond its quota.
 
-        What is removed is counted only as far as needed.
+        The removed entries are subtracted from the growth only until the rest fits.
         """
         growth = self._growth
         for part in (part for start, end in self._draft.removed for part in View(self._space).slices(start, end)):
@@ -135,14 +137,14 @@ class CostEstimate:
         old = self._draft.entry(step.key)
         revision = self._space.revision + 1
         self._read_bytes += len(old) if old and step.previous else 0
-        value, *ends = kept_by(step, old, self._deadline_ms)
+        value, *lease_and_deadline = kept_by(step, old, self._deadline_ms)
         if self._has_quota and step.keep_value:
             self.kept_bytes += len(value)
             self._look_at(len(value) // BYTES_PER_KEY)
         kept = None if old is None else decode_kept(old)
         created, version = (revision, 1) if kept is None else (kept.create_revision, kept.version + 1)
-        self._draft.write(step.key, encoded(KeyValue(step.key, value, created, revision, version, *ends)))
-        self._growth += size_of_entry(step.key, len(value), *ends) - self._space.size_of_key(step.key)
+        self._draft.write(step.key, encoded(KeyValue(step.key, value, created, revision, version, *lease_and_deadline)))
+        self._growth += size_of_entry(step.key, len(value), *lease_and_deadline) - self._space.size_of_key(step.key)
 
     def _remove(self, step: Remove) -> Work[None]:
         end = end_of(step.key, step.end)
@@ -155,11 +157,13 @@ class CostEstimate:
         self._draft.remove(step.key, end)
 
     def _change(self, count: int) -> None:
+        """Count keys that are changed."""
         self._changed += count
         if not self._has_quota:
             check_changed(self._changed)
 
     def _go_back(self, query: Range) -> View:
+        """Count the cost of a read at an old revision, and return the view of that revision."""
         history = self._space.history
         assert history is not None, "called below feature level 1"
         is_cheap = self._has_quota and query.end is None
@@ -167,20 +171,22 @@ class CostEstimate:
         return view_at(self._space, query.revision)
 
     def _look_at_range(self, view: View, query: Range) -> Work[None]:
+        """Count the keys that a read of this range would look at."""
         stops_early = query.limit and query.order == Field.KEY and query.changed == query.created == (0, 0)
-        wanted = query.limit + 1 if stops_early else self._keys_max + 1
-        left = self._keys_max + 1 if self._has_quota else ranges.LOOKED_AT_MAX
+        entries_left = query.limit + 1 if stops_early else self._keys_max + 1
+        keys_left = self._keys_max + 1 if self._has_quota else ranges.LOOKED_AT_MAX
         for part in view.slices(query.key, end_of(query.key, query.end), descending=query.descending):
-            seen = _up_to(part[:left], wanted)
+            seen = _up_to(part[:keys_left], entries_left)
             lengths = [len(entry) for _, entry in seen if entry is not None]
             self._look_at(len(seen) + sum([length // BYTES_PER_KEY for length in lengths]))
-            wanted = wanted - len(lengths)
-            left = left - len(seen)
-            if not wanted or not left:
+            entries_left = entries_left - len(lengths)
+            keys_left = keys_left - len(seen)
+            if not entries_left or not keys_left:
                 return
             yield
 
     def _look_at(self, count: int) -> None:
+        """Count keys that are looked at; raise `TooLarge` above the limit."""
         self.looked_at += count
         if self.looked_at > self._keys_max:
             raise TooLarge(
@@ -190,7 +196,7 @@ class CostEstimate:
 
 
 def _up_to(part: Slice, count: int) -> Slice:
-    """Return the beginning of a slice that has so many entries; all of it if it has fewer."""
+    """Return the shortest beginning of a slice that has `count` existing entries; all of it if it has fewer."""
     if len(part) < count:
         return part
     places = [at for at, (_, entry) in enumerate(part) if entry is not None]

@@ -14,7 +14,7 @@ _TIME_BYTES = 8
 
 
 class Deadlines:
-    """Pairs of a deadline and a key."""
+    """Pairs of a deadline and a key. Each is kept as the big-endian deadline followed by the key, to sort by time."""
 
     def __init__(self) -> None:
         self._ordered = SortedKeys()
@@ -36,6 +36,6 @@ class Deadlines:
         return int.from_bytes(next(self._ordered.since(b""))[:_TIME_BYTES]) if self._count else None
 
     def due(self, time_ms: int) -> list[bytes]:
-        """Return the first keys whose deadline has come."""
+        """Return the keys whose deadline has come, the earliest first, and at most `EXPIRED_MAX`."""
         end = (time_ms + 1).to_bytes(_TIME_BYTES)
         return [each[_TIME_BYTES:] for each in takewhile(end.__gt__, islice(self._ordered.since(b""), EXPIRED_MAX))]

@@ -1,14 +1,16 @@
-"""The changes of each revision, from a first revision on, with what each entry was before.
+"""The history of the store: the changes of each recent revision, with the entry that each change replaced.
 
-A watch needs the changes, in order. A read at an old revision needs the entries that were current then: where a key has
-changed since, that is what its first change after that revision has replaced. Nothing is copied: all entries are those
-that the store has, or had.
+A watch needs the changes, in order. A read at an old revision needs the entries that were current then. If a key has
+changed since, that is the entry which its first later change replaced. No entry is copied: the history refers to the
+same bytes that the store has, or had.
 
-Revisions are kept in blocks, each of which knows what it has replaced for each of its keys. So a read asks some hundred
-blocks, and not a hundred thousand changes. That index costs a change one entry of a dict, and goes with its block.
+Revisions are grouped into blocks. Each block has an index of the first entry that it replaced for each key. So a read
+searches some hundred blocks instead of a hundred thousand changes. The index costs one dict item for each change, and
+is freed with its block.
 
-The oldest revisions go first, a few with each command, when the history is too large or when a client has compacted it.
-How many go follows from the commands alone, so all nodes keep the same. Where blocks begin has no effect on any result.
+When the history is too large, or a client has compacted it, the oldest revisions are *swept* (dropped), a few with each
+command. Their number depends only on the commands, so all nodes keep the same revisions. The boundaries of blocks have
+no effect on any result.
 """
 
 from bisect import bisect_right
@@ -22,9 +24,9 @@ import msgspec
 from zraft.machines.kv.commands import HISTORY_BYTES_MAX
 
 CHANGE_BYTES = 300
-"""What a change may cost in memory, without the entry that it has replaced."""
+"""The memory that one change is assumed to take, without the entry that it has replaced."""
 SWEPT_MAX = 1_000
-"""A command removes revisions until they have had so many changes."""
+"""One sweep stops once the revisions that it has dropped contain this many changes."""
 SWEEP_TO = 7 / 8
 """The share of its limit to which an oversized history is reduced.
 
@@ -43,7 +45,7 @@ Replaced = dict[bytes, bytes | None]
 
 
 class _Block:
-    """Some revisions in a row."""
+    """Consecutive revisions from `first` on, with an index of the entries that they replaced."""
 
     def __init__(self, first: int) -> None:
         self.first = first
@@ -51,7 +53,7 @@ class _Block:
         self.count = 0
         """How many changes it has had."""
         self.replaced: Replaced = {}
-        """Incomplete once revisions of this block are forgotten. Then no read begins before the block."""
+        """The index. It is incomplete once the block's first revisions are swept, but then no read uses it."""
         self._removed: list[bytes] = []
         self._sorted_length = 0
 
@@ -104,6 +106,7 @@ class History:
         """Record a change of the next revision."""
         block = self._blocks[-1] if self.unfinished else self._open_block()
         if len(self.unfinished) == BLOCK_CHANGES and block.revisions:
+            # The revision has become so large that it moves into a block of its own.
             block.count -= BLOCK_CHANGES
             block = _Block(block.first + len(block.revisions))
             self._blocks.append(block)
@@ -119,7 +122,7 @@ class History:
             self.sweep()
 
     def add_puts(self, puts: list[Change]) -> None:
-        """Record changes that remove nothing, each as a revision; in less time than `add` and `finish` take."""
+        """Record each put as a revision of its own. This is a faster form of calling `add` and `finish` for each."""
         while puts:
             block = self._open_block()
             size = self.bytes
@@ -132,13 +135,15 @@ class History:
                 size += CHANGE_BYTES if before is None else CHANGE_BYTES + len(before)
                 if size > size_max:
                     break
-            block.revisions += zip(puts[:count])
+            block.revisions += zip(puts[:count])  # A tuple of one change for each revision.
             block.count += count
-            self.bytes, puts = size, puts[count:]
+            self.bytes = size
+            puts = puts[count:]
             if size > size_max:
                 self.sweep()
 
     def _close_revision(self) -> None:
+        """Turn the unfinished changes into a revision of the last block."""
         changes = tuple(self.unfinished)
         self.unfinished.clear()
         self._blocks[-1].revisions.append(changes)
@@ -196,11 +201,11 @@ class History:
 
     @property
     def must_sweep(self) -> bool:
-        """Whether there is more than needed."""
+        """Whether the history exceeds its limit, or still has revisions that were compacted."""
         return bool(self._blocks) and (self.bytes > self.bytes_max or self.first < self.compacted)
 
     def sweep(self) -> None:
-        """Remove the oldest revisions, a limited number, as long as there is more than needed."""
+        """Drop the oldest revisions while `must_sweep` holds, up to `SWEPT_MAX` changes at a time."""
         first = self.first
         size = self.bytes
         removed = 0
@@ -235,10 +240,13 @@ class History:
         return _parts(self.first, list(chain.from_iterable(block.revisions for block in self._blocks)))
 
     def restore(self, first: int, parts: Iterator["HistoryPart"], keys: dict[bytes, bytes]) -> None:
-        """Take the changes of another history; `keys` has the current keys, so that they are not stored twice."""
+        """Replace the changes by those of a snapshot.
+
+        `keys` maps each current key to itself, so that the history shares these bytes objects with the store.
+        """
         saved = [change for part in parts for change in part.changes]
         after: dict[bytes, bytes | None] = {}
-        """What the entry of each key was after the change that comes next here, from the newest to the oldest."""
+        """A snapshot has only the entry before each change. Going backwards, that is the one after the previous."""
         found = deque[Change]()
         for change in reversed(saved):
             key = keys.setdefault(change.key, change.key)

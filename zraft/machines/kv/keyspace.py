@@ -15,16 +15,19 @@ from zraft.machines.kv.history import Change, History
 from zraft.machines.kv.sorted_keys import SortedKeys
 from zraft.machines.machine import Lease
 
-KEY_BYTES, LEASED_BYTES, LEASE_BYTES = 200, 100, 700
-"""What the quota counts for an entry beyond its key and value, for its place in a lease, and for a lease.
-
-Replicas decide by these numbers, so they are fixed. The key counts twice: it is in the entry, and in the
-dict of entries.
-"""
+# All nodes must refuse the same commands, so these four sizes are fixed.
+KEY_BYTES = 200
+"""What the quota counts for an entry, in addition to its value and twice its key: in the entry, and in the dict."""
+LEASED_BYTES = 100
+"""What it adds for an entry that is attached to a lease."""
+LEASE_BYTES = 700
+"""What it counts for a lease."""
 DEADLINE_BYTES = 60
-"""What it counts for a TTL, besides the key a third time."""
-_SHORT_RAW, _MEDIUM_RAW = 2 + 0xFF, 3 + 0xFFFF
-"""The longest encodings of bytes that have a header of two bytes in msgpack, and of three. Longer ones have five."""
+"""What it adds for an entry with a TTL, in addition to a third copy of the key."""
+_SHORT_RAW = 2 + 0xFF
+"""The longest msgpack encoding of bytes whose header has two bytes."""
+_MEDIUM_RAW = 3 + 0xFFFF
+"""The longest one whose header has three bytes. Longer ones have a header of five."""
 
 
 class Kept(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -87,6 +90,7 @@ class KeySpace:
             self.history.add_puts(changes)
 
     def _replace(self, key: bytes, value: bytes, lease: int, revision: int, deadline_ms: int = 0) -> Change:
+        """Store the new entry of a key, update the indexes and the size, and return the change for the history."""
         old = self.entries.get(key)
         if old is None:
             self.keys.add(key)
@@ -186,8 +190,14 @@ class KeySpace:
 
     def restore(self, revision: int, entries: Iterable[KeyValue]) -> None:
         """Replace everything by these entries, without history and leases."""
-        self.revision, self.history, self.leases, self.deadlines = revision, None, {}, Deadlines()
-        self.entries, self.keys, self.used_bytes = {}, SortedKeys(), 0  # Frees the old state before the new one comes.
+        self.revision = revision
+        self.history = None
+        self.leases = {}
+        self.deadlines = Deadlines()
+        # Free the old entries and keys before the new ones are read.
+        self.entries = {}
+        self.keys = SortedKeys()
+        self.used_bytes = 0
         for entry in entries:
             self.entries[entry.key] = encoded(entry)
             self.used_bytes += size_of_entry(entry.key, len(entry.value), entry.lease, entry.deadline_ms)
@@ -213,7 +223,13 @@ def size_of_entry(key: bytes, value_length: int, lease: int, deadline_ms: int = 
 def value_bytes(kept: Kept) -> int:
     """Return the length of a value, without copying it."""
     length = len(kept.value)
-    return length - (2 if length <= _SHORT_RAW else 3 if length <= _MEDIUM_RAW else 5)
+    if length <= _SHORT_RAW:
+        header_bytes = 2
+    elif length <= _MEDIUM_RAW:
+        header_bytes = 3
+    else:
+        header_bytes = 5
+    return length - header_bytes
 
 
 def encoded(entry: KeyValue) -> bytes:
@@ -224,5 +240,8 @@ def encoded(entry: KeyValue) -> bytes:
 
 
 def with_lease_field(entry: KeyValue | Kept) -> bytes:
-    """Do the same, but keep a lease of 0. Nodes compare the answers of transactions, so these bytes must stay."""
+    """Encode an entry with its `lease`, even if that is 0, and with its `deadline_ms` only if it has one.
+
+    Nodes compare the answers of transactions, so these bytes must not change.
+    """
     return _encode(entry if entry.deadline_ms else msgspec.structs.astuple(entry)[:-1])

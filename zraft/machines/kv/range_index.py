@@ -1,6 +1,7 @@
 """Sets of key ranges, and an index that finds the ranges which a key may be in. Nodes and clients use them for watches.
 
-A range is its first key and its end, which does not belong to it. An empty end is the end of all keys.
+A range is a pair of its first key and its exclusive end. An empty end means that the range has no upper bound. The
+*stem* of a range is a prefix that all its keys share.
 """
 
 from bisect import bisect_right
@@ -13,7 +14,7 @@ from zraft.text import common_prefix
 
 Owner = TypeVar("Owner", bound=Hashable)
 STEM_BYTES_MAX = 128
-"""Longer stems are cut, so that there are few lengths."""
+"""Longer stems are truncated, to limit the number of distinct lengths that a lookup must try."""
 _START = itemgetter(0)
 
 
@@ -22,8 +23,8 @@ def merged(ranges: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
     found: list[tuple[bytes, bytes]] = []
     for start, end in sorted(ranges):
         if found and (not found[-1][1] or start <= found[-1][1]):
-            before, last = found[-1]
-            found[-1] = before, b"" if not last or not end else max(last, end)
+            last_start, last_end = found[-1]
+            found[-1] = last_start, b"" if not last_end or not end else max(last_end, end)
         else:
             found.append((start, end))
     return found
@@ -36,12 +37,12 @@ def is_in(ranges: Sequence[tuple[bytes, bytes]], key: bytes) -> bool:
 
 
 def stem_of(start: bytes, end: bytes) -> bytes:
-    """Return a beginning that all keys of a range have: the key itself, or the prefix, if the range stands for one."""
+    """Return a prefix that all keys of a range share. For a single key or a prefix range, it is that key or prefix."""
     at = len(end) - 1
     if end and end.startswith(start):
         stem = start
     elif 0 <= at < len(start) and start[:at] == end[:at] and start[at] + 1 == end[at]:
-        stem = start[: at + 1]
+        stem = start[: at + 1]  # The end is this prefix with its last byte incremented.
     else:
         stem = common_prefix(start[:STEM_BYTES_MAX], end[:STEM_BYTES_MAX])
     return stem[:STEM_BYTES_MAX]
@@ -55,7 +56,9 @@ class RangeIndex(Generic[Owner]):
 
     def __init__(self) -> None:
         self._owners: dict[bytes, dict[Owner, None]] = {}
+        """The owners of each stem, as an ordered set."""
         self._lengths: Counter[int] = Counter()
+        """The number of stems of each length."""
 
     def add(self, stem: bytes, owner: Owner) -> None:
         """Note that an owner has a range with this stem."""
@@ -76,7 +79,7 @@ class RangeIndex(Generic[Owner]):
     def groups(self, keys: Sequence[bytes]) -> Iterator[tuple[list[int], Iterable[Owner]]]:
         """Yield the positions of the keys that begin with a stem, and the owners of that stem.
 
-        No other range has these keys.
+        A range can contain a key only if its owner is yielded for that key.
         """
         for length in sorted(self._lengths):  # Stems are added in the order of a set, which differs in each process.
             stems = list(map(itemgetter(slice(length)), keys))

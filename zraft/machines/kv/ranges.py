@@ -18,7 +18,7 @@ from zraft.machines.work import SLICE_ITEMS, Work, sliced
 LOOKED_AT_MAX = 20_000
 """How many keys one page looks at. A page that finds too few entries among them is short, and says where to go on."""
 LONG_BYTES = 16 << 10
-"""To copy a longer entry takes so long that a pause may follow."""
+"""Copying a value of more than this length takes long enough that a pause may follow."""
 _EMPTY = msgspec.Raw(commands.encode(b""))
 _NUMBERS = {
     Field.VERSION: attrgetter("version"),
@@ -89,7 +89,7 @@ def read(
         entries, more = yield from _first_of((yield from _sorted(view, query)), query, bytes_max)
         return RangePage(entries, count, more, None, space.present_revision, term)
     entries, key = yield from _by_key(view, query, bytes_max, keys_max)
-    # A descending range goes on before the last key that was looked at, which is right after this one.
+    # `key` is the first one left out. For a descending range, `next` is an exclusive end, so it lies just after `key`.
     following = key + b"\0" if key is not None and query.descending else key
     return RangePage(entries, count, key is not None, following, space.present_revision, term)
 
@@ -114,7 +114,7 @@ def _by_key(view: View, query: Range, bytes_max: int, keys_max: int) -> Work[tup
 
 
 def _shown(entry: bytes, query: Range) -> msgspec.Raw | None:
-    """Return an entry as the query wants it, or None if it does not."""
+    """Return an entry in the form that the query asks for; None if the query's bounds exclude it."""
     if not query.keys_only and query.changed == query.created == (0, 0):
         return msgspec.Raw(entry)
     kept = decode_kept(entry)
@@ -128,6 +128,7 @@ def _is_wanted(kept: Kept, query: Range) -> bool:
 
 
 def _lies_in(revision: int, bounds: tuple[int, int]) -> bool:
+    """Return whether a revision lies within inclusive bounds; an upper bound of 0 means none."""
     return bounds[0] <= revision and (revision <= bounds[1] or not bounds[1])
 
 
@@ -136,7 +137,11 @@ def _without_value(kept: Kept) -> Kept:
 
 
 def _sorted(view: View, query: Range) -> Work[Iterator[Kept]]:
-    """Return the wanted entries, sorted by another field than the key. With a small limit, only one more than that."""
+    """Return the wanted entries, sorted by a field other than the key.
+
+    Each slice is sorted on its own, and the results are merged. With a small limit, only ``limit + 1`` entries are
+    kept.
+    """
     field = field_of(query.order)
     has_bounds = query.changed != (0, 0) or query.created != (0, 0)
     runs: list[list[tuple[Any, Kept]]] = []

@@ -10,7 +10,7 @@ from zraft.machines.work import Work
 ROW_KEYS = 1_000
 """Keys in a row of `SortedKeys`; a row is split when it exceeds twice this number."""
 RUN_KEYS = 5_000
-"""So many keys are sorted without a pause."""
+"""How many keys `in_order` sorts without a pause."""
 
 
 class SortedKeys:
@@ -56,7 +56,7 @@ class SortedKeys:
             yield from reversed(self._rows[earlier])
 
     def count(self, start: bytes, end: bytes) -> int:
-        """Return how many keys there are from `start` to `end`, which does not belong to them; empty for no end."""
+        """Return the number of keys from `start` up to, but not including, `end`. An empty `end` means no bound."""
         if end and end <= start:
             return 0
         first, begin = self._place(start)

@@ -61,11 +61,11 @@ __all__ = ["KeyValueStore", "SortedKeys", "count_keys"]
 _CHUNK_BYTES = 128 << 10
 _DEFAULT_LIMITS = SetLimits(commands.KEY_BYTES_MAX, commands.VALUE_BYTES_MAX)
 _MAP = range(0x80, 0x90)
-"""The first byte of a small map in msgpack. Chunks with entries are arrays, and have another one."""
+"""The first bytes of a small map in msgpack. They tell a `_Rest` chunk from a chunk of entries, which is an array."""
 
 
 class _Head(msgspec.Struct, frozen=True, array_like=True):
-    """All of the state except the entries, below feature level 1."""
+    """The first chunk of a snapshot below feature level 1: all of the state except the entries."""
 
     revision: int = 0
     limits: SetLimits = _DEFAULT_LIMITS
@@ -98,9 +98,9 @@ class _LeasePart(msgspec.Struct, frozen=True, omit_defaults=True):
 
     leases: list[tuple[int, int]]
     owners: dict[int, str] = {}
-    """Of those that have one; from feature level 4 on."""
+    """The `Lease.owner` of each lease that has one; from feature level 4 on."""
     users: dict[int, str] = {}
-    """The same; from feature level 6 on."""
+    """The `Lease.user` of each lease that has one; from feature level 6 on."""
 
 
 class _Rest(HistoryPart, frozen=True, omit_defaults=True):
@@ -126,11 +126,14 @@ _decode_put = msgspec.msgpack.Decoder(Put).decode
 _decode_entries = msgspec.msgpack.Decoder(list[KeyValue]).decode
 _decode_rest = msgspec.msgpack.Decoder(_Rest).decode
 _NOTHING = _encode(None)
-_OF_DEADLINES = {Expiring, Increment, TimeLeft, Expire}
+_TTL_COMMANDS = {Expiring, Increment, TimeLeft, Expire}
 _LEASES_PER_PART = 5_000
 _DECIMAL = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _TIME_LOGGED_MS = 10_000
-"""While keys have a TTL, the log gets the time this often. A cluster that was down as a whole goes on from there."""
+"""While keys have a TTL, the leader proposes an `Expire` at least this often, to record the cluster time.
+
+After all nodes were down, the cluster time continues from the last entry.
+"""
 
 
 class KeyValueStore:
@@ -192,9 +195,8 @@ class KeyValueStore:
             return ScheduledCommand(0, _encode(self._history_configured))
         must_sweep = history is not None and history.must_sweep
         if (deadline_ms := self.space.deadlines.next_ms) is not None:
-            return ScheduledCommand(
-                0 if must_sweep else min(deadline_ms, self._expired_ms + _TIME_LOGGED_MS), _encode(Expire())
-            )
+            due_ms = 0 if must_sweep else min(deadline_ms, self._expired_ms + _TIME_LOGGED_MS)
+            return ScheduledCommand(due_ms, _encode(Expire()))  # It sweeps the history too.
         return ScheduledCommand(0, _encode(Sweep())) if must_sweep else None
 
     def raise_level(self, level: int, at: Applied) -> None:
@@ -203,7 +205,8 @@ class KeyValueStore:
         if self.space.history is None:
             self.space.keep_history()
         if level >= QUOTA and not self._has_quota:
-            self._has_quota, self.quota.inherited_bytes = True, self.quota.used_bytes
+            self._has_quota = True
+            self.quota.inherited_bytes = self.quota.used_bytes
 
     # -- commands ------------------------------------------------------------------------------------------------------
 
@@ -218,7 +221,7 @@ class KeyValueStore:
             decoded = _decode_command(command)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise InvalidRequest(commands.UNKNOWN_COMMAND) from error
-        if type(decoded) in _OF_DEADLINES and at.feature_level < DEADLINES:
+        if type(decoded) in _TTL_COMMANDS and at.feature_level < DEADLINES:
             raise InvalidRequest(commands.UNKNOWN_COMMAND)
         deadline_ms = 0
         if type(decoded) is Expiring:
@@ -239,7 +242,7 @@ class KeyValueStore:
             return self._increment(decoded, at)
         is_known = self._has_quota if type(decoded) is SetQuota else self.space.history is not None
         if not is_known and type(decoded) is not SetLimits:
-            raise InvalidRequest(commands.UNKNOWN_COMMAND)  # As in older versions: other nodes may still be of these.
+            raise InvalidRequest(commands.UNKNOWN_COMMAND)  # As older versions do, which other nodes may still run.
         if isinstance(decoded, SetLimits | SetHistoryLimit | SetQuota | Sweep):
             return self._apply_own(decoded, at)
         return (yield from self._apply_newer(decoded, at, user, deadline_ms))
@@ -366,6 +369,7 @@ class KeyValueStore:
         yield from self._remove_together(expired)
 
     def _remove_together(self, keys: list[bytes]) -> Work[None]:
+        """Remove keys in one revision."""
         for part in sliced(keys):
             for key in part:
                 self.space.remove(key)
@@ -423,7 +427,11 @@ class KeyValueStore:
         return finish(self.answering(query))
 
     def answering(self, query: bytes, key: Key | None = None, time_ms: int = 0) -> Work[bytes]:
-        """Answer a `commands.Query` of a key at a cluster time. Until that is done, the store must not be changed."""
+        """Answer a `commands.Query`. Until that is done, the store must not be changed.
+
+        `key` is that of the client; None for the secret. Entries that have expired by the cluster time `time_ms` are
+        hidden.
+        """
         try:
             user, query = commands.without_user(query)
             decoded = commands.decode_query(query)
@@ -463,6 +471,7 @@ class KeyValueStore:
         return _Page(entries, self.space.revision, False)
 
     def _leases(self, number: int, all_bounds: list[confinement.Bounds]) -> Work[commands.Leases]:
+        """Answer `ListLeases` for one lease, or for all if `number` is 0, with only what the sender may see."""
         leases = self.space.leases
         if number:
             leases = {number: leases[number]} if number in leases else {}
@@ -529,18 +538,23 @@ class KeyValueStore:
                     return
                 yield from _decode_entries(chunk)
 
-        self.limits, self._compacted, self._term = head.limits, head.compacted, head.term
+        self.limits = head.limits
+        self._compacted = head.compacted
+        self._term = head.term
         self._has_quota = head.level >= QUOTA
-        self.quota.bytes_max, self.quota.inherited_bytes = head.store_bytes_max, head.inherited_bytes
+        self.quota.bytes_max = head.store_bytes_max
+        self.quota.inherited_bytes = head.inherited_bytes
         self.space.restore(head.revision, entries())
         if head.level:
             self._restore_newer(head, chain(rest, map(_decode_rest, remaining)))
 
     def _restore_newer(self, head: _LongHead, parts: Iterable[_Rest]) -> None:
+        """Restore the leases and the history, which a snapshot has from feature level 1 on."""
         space = self.space
         space.keep_history()
         assert space.history is not None, "just created"
-        space.history.compacted, space.history.bytes_max = head.compacted, head.history_bytes_max
+        space.history.compacted = head.compacted
+        space.history.bytes_max = head.history_bytes_max
         space.history.restore(head.first, self._without_leases(parts), {key: key for key in space.entries})
         space.attach()
 
@@ -560,6 +574,7 @@ def _encoded_page(page: _Page | ranges.RangePage, live: LiveView | None) -> byte
 
 
 def _deadline(ttl_ms: int, at: Applied) -> int:
+    """Return the cluster time at which a TTL ends; 0 for no TTL."""
     return ttl_ms and at.time_ms + ttl_ms
 
 
@@ -570,6 +585,7 @@ def _lease_part(leases: list[tuple[int, int, str, str]]) -> _LeasePart:
 
 
 def _is_as_expected(kept: bytes | None, expected: bytes | int | None) -> bool:
+    """Return whether an encoded entry, or None for a missing one, matches `CompareAndSet.expected`."""
     entry: KeyValue | None = None if kept is None else commands.decode_entry(kept)
     if entry is None or expected is None:
         return entry is None and expected is None

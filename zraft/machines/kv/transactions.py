@@ -38,11 +38,10 @@ from zraft.machines.quota import Quota
 from zraft.machines.work import Work
 
 _COMPARE = {Relation.EQUAL: eq, Relation.GREATER: gt, Relation.LESS: lt, Relation.NOT_EQUAL: ne}
-OPERATION_EFFORT, BYTES_PER_EFFORT = 8, 512
-"""The effort of one operation, and how many copied bytes of kept values are one unit of effort.
-
-The unit is the time to look at one key.
-"""
+OPERATION_EFFORT = 8
+"""The effort of one operation. The unit of effort is the time that it takes to look at one key."""
+BYTES_PER_EFFORT = 512
+"""How many bytes a write with `keep_value` copies for one unit of effort."""
 Step = Range | Write | Remove
 
 
@@ -53,7 +52,7 @@ class Branch(msgspec.Struct, frozen=True):
     steps: list["Range | Write | Remove | Branch"]
 
 
-# What `commands` has, with entries that are already encoded.
+# The results of `commands`, in a form whose entries are already encoded.
 
 
 class _Written(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=0):
@@ -128,6 +127,7 @@ class Run:
         return Branch(holds, steps)
 
     def _holds(self, condition: Condition) -> Work[bool]:
+        """Return whether all entries in the range of a condition satisfy it."""
         if not condition.key:
             raise EmptyKey("the key of a condition is empty; give it at least one byte")
         if condition.field == Field.KEY or (condition.field == Field.VALUE) != isinstance(condition.operand, bytes):
@@ -154,6 +154,7 @@ class Run:
     # -- what is refused -----------------------------------------------------------------------------------------------
 
     def _check_all(self, steps: list[Step]) -> Work[None]:
+        """Refuse the transaction if one of its operations cannot be carried out, or if together they exceed a limit."""
         for step in steps:
             yield from self._check(step)
             if self._level >= WHOLE_TRANSACTIONS:
@@ -238,6 +239,7 @@ def no_lease(lease: int) -> LeaseNotFound:
 
 
 def _flat(branch: Branch) -> Iterator[Step]:
+    """Yield the operations of a branch in order, with those of nested transactions in their place."""
     for step in branch.steps:
         if isinstance(step, Branch):
             yield from _flat(step)
@@ -249,6 +251,7 @@ def _flat(branch: Branch) -> Iterator[Step]:
 
 
 def _check_leases(space: KeySpace, steps: list[Step]) -> None:
+    """Raise `TooLarge` if the writes would attach more than `CHANGES_MAX` keys to a lease."""
     leased = (step for step in steps if isinstance(step, Write) and step.lease)
     added = Counter(step.lease for step in leased if step.key not in space.leases[step.lease].keys)
     for lease, more in added.items():

@@ -12,7 +12,7 @@ from zraft.machines.kv.sorted_keys import within
 from zraft.machines.work import SLICE_ITEMS, Work, sliced
 
 Slice = list[tuple[bytes, bytes | None]]
-"""Keys with their entries; None for a key that the store has now and the view has not."""
+"""A few keys with their encoded entries. The entry is None for a key that the store has now, but the view does not."""
 
 
 class View:
@@ -41,6 +41,7 @@ class View:
         return self._space.keys.count(start, end)
 
     def _count_each(self, start: bytes, end: bytes) -> Work[int]:
+        """Count the keys of a range by looking at each one."""
         count = 0
         for part in self.slices(start, end):
             count += sum(entry is not None for _, entry in part)
@@ -60,7 +61,7 @@ class View:
         return list(islice(self._present_keys(start, end, False), SLICE_ITEMS))
 
     def _keys(self, start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
-        """Return each key once that the range may have."""
+        """Return, in order and once each, the keys of a range that this view may have."""
         return self._present_keys(start, end, descending)
 
     def _present_keys(self, start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
@@ -72,7 +73,7 @@ class View:
     def _with_present_keys(
         self, others: Iterable[list[bytes]], start: bytes, end: bytes, descending: bool
     ) -> Iterator[bytes]:
-        """Return each key of a range once that the store has, or that is in one of some sorted lists."""
+        """Merge the store's keys in a range with those in the sorted lists `others`, without duplicates."""
         present = self._present_keys(start, end, descending)
         found = ((keys, within(keys, start, end)) for keys in others)
         more = [map(keys.__getitem__, places[::-1] if descending else places) for keys, places in found if places]
@@ -82,7 +83,7 @@ class View:
 class LiveView(View):
     """The present entries without those past their deadline.
 
-    After a mass expiry, the leader needs seconds to remove all.
+    Reads need this view because, after a mass expiry, the leader takes seconds to remove all expired entries.
     """
 
     def __init__(self, space: KeySpace, time_ms: int) -> None:
@@ -129,6 +130,7 @@ class OldView(View):
         later = chain.from_iterable(changes for _, changes in self._history.changes(self._revision + 1))
         for changes in sliced(chain(later, self._history.unfinished)):
             inside = (change for change in changes if start <= change[0] and (change[0] < end or not end))
+            # Undo each change: a later removal adds a key, and a later creation takes one away.
             count += sum((after is None) - (before is None) for _, before, after in inside)
             yield
         return count
@@ -138,7 +140,7 @@ class OldView(View):
 
 
 class Draft(View):
-    """The entries as some operations would leave them. No key may be both written and removed."""
+    """The entries as a transaction's operations so far would leave them. No key may be both written and removed."""
 
     def __init__(self, space: KeySpace) -> None:
         super().__init__(space)
@@ -146,7 +148,7 @@ class Draft(View):
         self._new: list[bytes] = []
         """The written keys that the store does not have, in order."""
         self.removed: list[tuple[bytes, bytes]] = []
-        """Ranges, in order and without an overlap."""
+        """The removed ranges, in order and without an overlap."""
 
     def write(self, key: bytes, entry: bytes) -> None:
         """Set a key that is not written yet."""
@@ -169,8 +171,11 @@ class Draft(View):
         """Return how many keys a range would have."""
         keys = self._space.keys
         count = keys.count(start, end) + len(within(self._new, start, end))
-        for first, after in self.removed:
-            count -= keys.count(max(start, first), min(end, after) if end and after else end or after)
+        for removed_start, removed_end in self.removed:
+            # Subtract the overlap of both ranges; an empty end is no bound.
+            count -= keys.count(
+                max(start, removed_start), min(end, removed_end) if end and removed_end else end or removed_end
+            )
         yield
         return count
 
