@@ -11,8 +11,13 @@ from zraft.machines.replicated.codec.sharing import require_size
 from zraft.machines.replicated.codec.table import CURRENT, Graph, Refused, Rules, Table, Unreadable
 from zraft.machines.replicated.codec.writer import Expands, Root, Writer
 
-ANSWER_VALUES_MAX, STATE_VALUES_MAX = 18 << 20, 64 << 20
-"""How many values an answer and a state may expand to for readers before zraft 0.12. No answer may have more bytes."""
+ANSWER_VALUES_MAX = 18 << 20
+"""How many values an answer may expand to for readers before zraft 0.12, which get a copy of each shared object.
+
+Each value takes a byte at least, and no answer may have more bytes than this.
+"""
+STATE_VALUES_MAX = 64 << 20
+"""The same limit for a state."""
 UPGRADE = "upgrade all nodes and programs to zraft 0.12, or refer to shared objects by a key"
 
 
@@ -28,17 +33,22 @@ def write(
 ) -> tuple[Table, Writer]:
     """Encode values as a table; also return the writer, with its findings. Raises `Refused` if they do not round-trip.
 
-    A record with attributes beside its fields is always read back, to find those that ``__post_init__`` does not derive
-    as they were. The table is then written again, with those attributes.
+    With `always_compares`, the table is decoded again and compared with the values. The same happens if a record has
+    attributes beside its fields, to find those that ``__post_init__`` does not restore. The table is then written
+    again, with those attributes stored in it.
+
+    Without `has_links`, the table does not say which objects are shared. `Writer` describes the other options.
     """
-    stored: set[Attribute] = set()
+    stored_attributes: set[Attribute] = set()
     while True:
-        writer = Writer(is_strict=is_strict, takes_sets=takes_sets, left_out=left_out, stored=stored, rules=rules)
+        writer = Writer(
+            is_strict=is_strict, takes_sets=takes_sets, left_out=left_out, stored=stored_attributes, rules=rules
+        )
         try:
             written = writer.write(roots, has_links=has_links)
         except Expands:
             writer = _second_writer(
-                roots, rules, is_strict=is_strict, takes_sets=takes_sets, left_out=left_out, stored=stored
+                roots, rules, is_strict=is_strict, takes_sets=takes_sets, left_out=left_out, stored=stored_attributes
             )
             written = writer.write(roots, has_links=has_links)
         if not always_compares and not any(each.layout.attributes_in(values) for each, values, _ in writer.records):
@@ -48,17 +58,17 @@ def write(
         except Unreadable as error:
             path, _, why = str(error).partition(": ")
             raise Refused(path, f"holds a value that cannot be read back: {why}") from error
-        is_flat = bool(writer.flattened)
+        has_flattened = bool(writer.flattened)
         is_tree = not isinstance(written, Graph)
-        checks_sharing = has_links and not is_flat and (bool(written.links) or not is_tree)
-        comparer = Comparer(left_out, takes_flattened=is_flat, checks_sharing=checks_sharing, is_tree=is_tree)
+        checks_sharing = has_links and not has_flattened and (bool(written.links) or not is_tree)
+        comparer = Comparer(left_out, takes_flattened=has_flattened, checks_sharing=checks_sharing, is_tree=is_tree)
         differing = comparer.compare((name, value, copy) for (name, value, _), copy in zip(roots, copies, strict=True))
         if not differing:
             writer.doubts = comparer.doubts
             return written, writer
-        if differing.keys() <= stored:
+        if differing.keys() <= stored_attributes:
             raise next(iter(differing.values()))
-        stored = stored | differing.keys()
+        stored_attributes = stored_attributes | differing.keys()
 
 
 def _second_writer(roots: Sequence[Root], rules: Rules, **options: Any) -> Writer:

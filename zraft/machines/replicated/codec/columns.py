@@ -1,7 +1,11 @@
 """Traverses the columns of an encoded table, for the reader and the digest.
 
-A first pass goes down, and gives each column its shape. A second goes up, and builds the values of each column from its
-child columns. A column that refers to pools is built slice by slice, in the order that its graph gives.
+The columns form a tree; `table` describes the format. A first pass goes down that tree, and *opens* each column: it
+decodes its metadata, and gives its child columns their shapes. A second pass goes up, and builds the values of each
+column from those of its children.
+
+In a `Graph`, large objects are in *pools*, and may refer to other pooled objects. So a column that refers to pools is
+built in several *slices* of rows, in the order that the graph gives.
 """
 
 from collections import deque
@@ -42,14 +46,17 @@ class Node(Place):
     """Whether any value of the column is `ABSENT`: some record lacks this attribute."""
     refers = False
     """Whether this column or a descendant refers to a pool of large objects."""
-    start = taken = 0
-    """The row at which the slice being decoded begins, and the row at which the next slice begins."""
+    start = 0
+    """The row at which the current slice begins."""
+    taken = 0
+    """The row at which the next slice begins."""
     groups: list[int | None] | None = None
     """For each value, a number common to all copies of one shared object, or None; see `Links`."""
     typed_dict: Shape | None = None
     """The shape of the TypedDict whose values this column holds, if any."""
     column: Column
     info: Any
+    """The decoded `Column.info`."""
     record: Record
     defaults: dict[str, list[Any]]
     """The default values for the fields that a column of records lacks."""
@@ -65,6 +72,7 @@ class Node(Place):
         self.step = step
         self.shape: Shape = parent.shape if parent is not None and parent.shape in (SKIPPED, CLASSLESS) else shape
         self.within: list[Node] = []
+        """The child columns."""
         self.is_exposed: bool = parent is not None and parent.is_exposed
         """Whether the ``__post_init__`` of an enclosing record can reach, and so change, this column's values."""
 
@@ -84,6 +92,7 @@ class Columns:
         """The column being decoded, for the path in an error message."""
         self._pools: dict[int, Node] = {}
         self._shared: dict[int, Any] = {}
+        """The one object that stands for each group of linked values."""
 
     def values(self, roots: Sequence[tuple[str, Shape]]) -> list[Any]:
         """Decode the top-level values, given the name and shape of each."""
@@ -107,6 +116,10 @@ class Columns:
         return [value for top in tops for (value,) in [top.values]]
 
     def _open_all(self, top: Node, columns: list[Column], first: int) -> None:
+        """Build the tree of nodes below `top` from its columns, which are in breadth-first order.
+
+        `first` is the number of the first of them in the table.
+        """
         waiting = deque([top])
         links = self._written.links
         for number, column in enumerate(columns, first):
@@ -125,6 +138,7 @@ class Columns:
                 self.nodes.append(node)
 
     def _open_pools(self, graph: Graph, first: int) -> None:
+        """Open each pool that a column refers to, and mark the columns that must be built in slices."""
         firsts = dict(enumerate(accumulate(map(len, graph.pools), initial=first)))
         for node in self.nodes:  # The list grows meanwhile.
             if node.column.kind == table.REFERENCE and node.info not in self._pools:
@@ -137,6 +151,7 @@ class Columns:
             node.made = []
 
     def _follow(self, graph: Graph, tops: list[Node]) -> None:
+        """Build the pooled objects in the order of the graph, and then the top-level values that refer to them."""
         for number, count in graph.order:
             if number in self._pools:
                 self._advance(self._pools[number], count)
@@ -176,6 +191,7 @@ class Columns:
 
 
 def _counts_within(node: Node) -> Iterable[int]:
+    """Return how many values the current slice of a column needs from each of its child columns."""
     if node.column.kind == table.MIXED:
         return map(node.rows.count, range(len(node.within)))
     is_row = node.column.kind == table.RECORD or getattr(node.info, "width", None) is not None
@@ -209,6 +225,7 @@ def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> N
 
 
 def _shapes_within(node: Node, within_max: int) -> Iterable[Shape]:
+    """Return the shape of each child column of a mixed column or a column of sequences."""
     shape = node.shape
     info = node.info
     if node.column.kind == table.MIXED:
@@ -230,6 +247,7 @@ def _note_absent(node: Any) -> None:
 
 
 def _open_record(node: Node, info: table.RecordInfo) -> None:
+    """Find the class of a column of records, and create a node for each stored field and attribute."""
     annotated = node.shape.records
     if node.shape in (SKIPPED, CLASSLESS):
         node.within = [Node(node, SKIPPED) for _ in (*info.fields, *info.attributes)]

@@ -29,6 +29,7 @@ def _zone_name(zone: Any) -> str:
 
 
 def _zones(values: Sequence[Any]) -> list[str]:
+    """Return a comparable name for the time zone of each value."""
     zones = list(map(attrgetter("tzinfo"), values))
     distinct = dict(zip(map(id, zones), zones, strict=True))
     names = {number: _zone_name(each) for number, each in distinct.items()}
@@ -50,7 +51,7 @@ _KEYS: dict[type, Callable[[Sequence[Any]], object]] = {
 
 
 class _Pair(Place):
-    """The original values at one path, and the copies to compare them with."""
+    """The original values at one path, and the copies to compare them with; whole lists at once, for speed."""
 
     __slots__ = ("copies", "kind", "values")
 
@@ -90,6 +91,7 @@ class Comparer:
         self._flat: dict[int, Any] = {}
         """The dict or list that each record was flattened to, by the record's id."""
         self._opaque: list[_Pair] = []
+        """The pairs of objects that have no ``==``, to be checked for doubts at the end."""
         self.doubts: dict[str, str] = {}
         """The iterators, functions and caches whose equality with their copy cannot be decided, by path."""
         self._left_out = left_out
@@ -101,7 +103,9 @@ class Comparer:
         self._copy_of: dict[int, Any] = {}
         """The copy of each original object, by the original's id."""
         self._attributes: list[tuple[Attribute, _Pair]] = []
+        """The pairs of attributes that are no fields, which are compared last."""
         self._is_in_fields = True
+        """True while fields are compared; False afterwards, while the other attributes are."""
 
     def compare(self, roots: Iterable[tuple[str, Any, Any]]) -> dict[Attribute, Refused]:
         """Compare each named value with its copy; raise `Refused` if they differ.
@@ -128,24 +132,25 @@ class Comparer:
         return differing
 
     def _walk(self, *pairs: _Pair) -> None:
+        """Compare pairs and everything within them, breadth first; raise `Refused` at the first difference."""
         self._waiting = deque(pairs)
         while self._waiting:
             pair = self._waiting.popleft()
             if self._compared is not None and len(pair.values) > 1:
                 distinct = dict(zip(_ids(pair), zip(pair.values, pair.copies, strict=True), strict=True))
                 pair.values, pair.copies = map(list, zip(*distinct.values(), strict=True))
-            given = [pair.kind] if pair.kind is not None else list(map(type, pair.values))
-            if pair.kind is None and given != list(map(type, pair.copies)):
+            value_types = [pair.kind] if pair.kind is not None else list(map(type, pair.values))
+            if pair.kind is None and value_types != list(map(type, pair.copies)):
                 self._flatten(pair)
-                given = list(map(type, pair.values))
-            kinds = set(given)
+                value_types = list(map(type, pair.values))
+            kinds = set(value_types)
             if kinds <= _EQUAL_IS_SAME:
                 _check(pair, pair.values == pair.copies)
             elif len(kinds) == 1:
                 self._compare(pair, kinds.pop())
             elif not (kinds <= PLAIN and _has_same_bytes(pair)):
-                kinds_in_order = sorted(kinds, key=given.index)
-                self._waiting += (pair.where(map(is_, given, repeat(kind)), kind) for kind in kinds_in_order)
+                kinds_in_order = sorted(kinds, key=value_types.index)
+                self._waiting += (pair.where(map(is_, value_types, repeat(kind)), kind) for kind in kinds_in_order)
 
     def _flatten(self, pair: _Pair) -> None:
         """Convert records to dicts or lists where the other side has those; raise `Refused` if types still differ."""
@@ -161,6 +166,7 @@ class Comparer:
                 raise Refused(pair.path, "holds a {}, which would come back as a {}".format(*names))
 
     def _compare(self, pair: _Pair, kind: Any) -> None:
+        """Compare a pair whose values and copies all have the type `kind`, and queue their parts."""
         if kind in _KEYS:
             _check(pair, _KEYS[kind](pair.values) == _KEYS[kind](pair.copies))
             return
@@ -172,7 +178,7 @@ class Comparer:
             return
         if not issubclass(kind, tuple):
             pair = self._note_objects(pair)
-        if (compared := self._compared) is not None:
+        if (compared := self._compared) is not None:  # Skip the objects that were compared before.
             before = len(compared)
             firsts = list(map(compared.setdefault, _ids(pair), repeat(pair)))
             if len(compared) == before:
@@ -187,6 +193,7 @@ class Comparer:
             self._records(pair, kind, layout)
 
     def _records(self, pair: _Pair, kind: type, layout: Layout) -> None:
+        """Queue the fields and other attributes of records for comparison."""
         for name in layout.fields.values():
             if (kind, name) not in self._left_out:
                 self._waiting.append(_attribute(pair, name))
@@ -215,6 +222,7 @@ class Comparer:
         return pair.where(is_new)
 
     def _containers(self, pair: _Pair, kind: Any) -> None:
+        """Compare the length, `maxlen` and factory of containers, and queue their items."""
         traits: list[Callable[[Any], Any]] = [len]
         traits += [attrgetter("maxlen")] if issubclass(kind, deque) else []
         traits += [attrgetter("default_factory")] if issubclass(kind, defaultdict) else []
@@ -238,11 +246,13 @@ def _ids(pair: _Pair) -> Iterable[tuple[int, int]]:
 
 
 def _shown(value: object) -> tuple[str, object]:
+    """Return what stands for an object without ``==``: its state, or else its `repr` without addresses."""
     try:
         state = value.__getstate__()
     except TypeError:  # Pickle would refuse it.
         state = None
-    return _ADDRESS.sub("", repr(value)) if state is None else "", state
+    text = _ADDRESS.sub("", repr(value)) if state is None else ""
+    return text, state
 
 
 def _attribute(pair: _Pair, name: str) -> _Pair:

@@ -1,6 +1,8 @@
 """Converts arguments to their annotated types, as msgspec does: dict to dataclass, list to tuple, int to float.
 
 A value that fits its annotation stays the very same object. So nothing is lost, and no ``__post_init__`` runs again.
+
+The methods that return a `Call` are generators, which `trampoline` runs, so that values of any depth can be converted.
 """
 
 import copy
@@ -65,7 +67,9 @@ class Converter:
         self._done: dict[tuple[int, int], Any] = {}
         """The result of each conversion so far, by the ids of the object and its shape."""
         self._seen: dict[int, Any] = {}
+        """The containers, records and long texts so far, by id, to notice one that is shared."""
         self._steps: list[str | int] = []
+        """The field names and indexes that lead to the current value, for the path in an error."""
 
     def convert(self, value: Any, shape: Shape, step: str) -> Any:
         """Convert a value to the type that `shape` describes; raises `Misfit`, with `step` in front of its path."""
@@ -85,13 +89,17 @@ class Converter:
         results = []
         for value, shape, step in parts:
             kind = type(value)
-            if kind in PLAIN and (kind in shape.unlimited or shape.is_any) and not self._is_wire or kind in shape.enums:
+            fits_as_is = (
+                kind in PLAIN and (kind in shape.unlimited or shape.is_any) and not self._is_wire
+            ) or kind in shape.enums
+            if fits_as_is:
                 if (kind is str or kind is bytes) and len(value) >= table.LONG_TEXT:
                     self._note(value)
                 results.append(value)
                 continue
             self._steps.append(step)
-            if not isinstance(value, _CONTAINERS) and layout_of(kind) is None or msgspec.Raw in shape.scalars:
+            is_scalar = not isinstance(value, _CONTAINERS) and layout_of(kind) is None
+            if is_scalar or msgspec.Raw in shape.scalars:
                 results.append(self._scalar(value, shape))
             else:
                 self._note(value)
@@ -105,14 +113,15 @@ class Converter:
         return results
 
     def _note(self, value: Any) -> None:
-        if (id(value) in self._seen and not (isinstance(value, tuple) and not value)) or len(
-            self._steps
-        ) > _SIMPLE_DEPTH_MAX:
+        """Clear `is_simple` if an object occurs again, or is nested too deep. The empty tuple is always shared."""
+        is_shared = id(value) in self._seen and not (isinstance(value, tuple) and not value)
+        if is_shared or len(self._steps) > _SIMPLE_DEPTH_MAX:
             self.is_simple = False
         self._seen[id(value)] = value
 
     def _scalar(self, value: Any, shape: Shape) -> Any:
-        if (kind := type(value)).__module__ == "freezegun.api":
+        """Convert a value that is neither a container nor a record."""
+        if (kind := type(value)).__module__ == "freezegun.api":  # Replace its fake time by a real one.
             kind = kind.__mro__[1]
             value = kind(*value.__reduce_ex__(4)[1])
         if shape.is_any or value is msgspec.UNSET:
@@ -134,6 +143,7 @@ class Converter:
         return value
 
     def _object(self, value: Any, shape: Shape) -> Call:
+        """Choose how to convert a container or record, and return the call that does it."""
         kind = type(value)
         if shape.is_any:
             return self._unconverted(value, is_simple=kind in (list, dict))
@@ -157,14 +167,16 @@ class Converter:
         return self._mapping(value, shape) if is_mapping else self._sequence(value, shape)
 
     def _unconverted(self, value: Any, *, is_simple: bool) -> Call:
+        """Return a value unchanged, but look at its items if they may still affect `is_simple`."""
         self.is_simple &= is_simple
-        if self.is_simple:  # The items are only looked at.
+        if self.is_simple:
             yield from self._all(value, ANY)
             if type(value) is dict:
                 yield from self._all(value.values(), ANY)
         return value
 
     def _all(self, values: Iterable[Any], shape: Shape) -> Call:
+        """Convert values that all have one shape; return a list. Primitives that fit take a fast path."""
         given = list(values)
         is_plain = set(map(type, given)) <= (PLAIN if shape.is_any else PLAIN & shape.unlimited)
         if is_plain and not self._is_wire and (len(given) + len(self._seen) < _FEW or not long_texts(given)):
@@ -217,6 +229,7 @@ class Converter:
         return kind(factory, converted) if kind is defaultdict else kind(converted)
 
     def _record(self, value: Any, record: Record) -> Call:
+        """Convert the fields of a record of the annotated class. If any of them changes, return a copy."""
         layout = record.layout
         result = value
         if self.is_simple:
@@ -259,6 +272,7 @@ class Converter:
         return made
 
     def _validated(self, value: Any, record: Record) -> Any:
+        """Let pydantic create a record from a value. If it has secrets, an error does not show the input."""
         self.is_simple = False
         try:
             return models.validated(record.kind, value)
@@ -283,6 +297,7 @@ def _member_for(value: Any, records: list[Record]) -> Record:
 
 
 def _takes(record: Record, value: dict[Any, Any]) -> bool:
+    """Return whether a dict can stand for a record, by its tag, or else by its keys, Literals and primitive values."""
     given = {record.aliases.get(key, key): each for key, each in value.items()}
     if record.tag is not None:
         return bool(given.get(record.kind.__struct_config__.tag_field) == record.tag)
@@ -323,6 +338,7 @@ def _fields_for(value: Any, records: list[Record]) -> tuple[Record, dict[Any, An
 
 
 def _create(record: Record, fields: dict[str, Any]) -> Any:
+    """Create a record with these fields, and run its ``__post_init__``."""
     if record.layout.is_struct:
         return record.kind(**fields)
     (made,) = record.layout.blank(1)

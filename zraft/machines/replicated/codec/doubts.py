@@ -1,4 +1,7 @@
-"""Detects attributes whose state cannot be compared: iterators, functions and caches. A restart recreates them."""
+"""Detects attributes whose state cannot be compared: iterators, functions and caches. A restart recreates them.
+
+Such an attribute is called a *doubt*: the codec cannot tell whether its copy equals it, so the node warns of it.
+"""
 
 import functools
 import itertools
@@ -10,6 +13,7 @@ from zraft.machines.replicated.annotations import PLAIN
 from zraft.machines.replicated.codec.records import layout_of
 
 CACHE = "cached_property"
+"""How a warning names a cache."""
 _DEPTH_MAX = 8
 """How far to follow functions within functions, and frozen records within frozen records."""
 
@@ -25,6 +29,7 @@ def doubt_about(value: Any, copy: Any, copy_of: Mapping[int, Any]) -> str:
 
 
 def _is_same(value: Any, copy: Any, copy_of: Mapping[int, Any], depth: int) -> bool:
+    """Return whether a callable, or a part of one, certainly equals its copy: same code, defaults and closure."""
     if copy_of.get(id(value), value) is copy and (value is copy or layout_of(type(value)) or not callable(value)):
         return True
     if type(value) is not type(copy) or depth > _DEPTH_MAX:
@@ -50,7 +55,9 @@ def _parts(value: Any) -> tuple[Any, ...] | None:
         return value.func, value.args, *value.keywords.items()
     if hasattr(value, "__self__"):
         return getattr(value, "__func__", None) or value.__name__, value.__self__
-    return (repr(value),) if type(value).__module__ == "operator" else value if type(value) is tuple else None
+    if type(value).__module__ == "operator":  # Such as an attrgetter.
+        return (repr(value),)
+    return value if type(value) is tuple else None
 
 
 def is_frozen(value: Any, depth: int = 0) -> bool:

@@ -88,12 +88,17 @@ class GraphWriter(Writer):
     def __init__(self, **options: Any) -> None:
         super().__init__(**options, may_expand=True)
         self._found: dict[tuple[object, object], _Found] = {}
+        """The large objects that the walk has visited, by `_key`."""
         self._by_token: dict[object, _Found] = {}
+        """Under canonical rules: the first of all equal large objects, by pool and `_Found.token`."""
         self._owners: dict[tuple[type, Shape], Record | Shape | None] = {}
+        """A cache for the second part of `_key`, by type and shape."""
         self._pools: dict[object, _Pool] = {}
         self._pooled: list[_Found] = []
         self._pooled_size = 0
+        """The size of all pooled objects, each counted once."""
         self._referred: list[tuple[_Pool, Job]] = []
+        """The pools in the order of their numbers, each with the first column that refers to it."""
 
     def write(self, roots: Sequence[Root], *, has_links: bool = True) -> Table:
         """Encode values as a `Graph`, or as a tree if canonical rules call for one; raises `Refused`."""
@@ -101,7 +106,7 @@ class GraphWriter(Writer):
         if self._rules.is_canonical and size <= max(CANONICAL_TREE_MAX, SAVING_MIN * self._pooled_size):
             self._found = {}
             return super().write(roots, has_links=has_links)
-        self._pooled.sort(key=attrgetter("height"))
+        self._pooled.sort(key=attrgetter("height"))  # So each object comes after those that it refers to.
         for each in self._pooled:
             assert each.pool is not None, "the object is pooled"
             each.position = len(each.pool.values)
@@ -109,7 +114,7 @@ class GraphWriter(Writer):
         values = [self._columns(Job(None, [value], shape, name)) for name, value, shape in roots]
         pools = []
         for pool, job in self._referred:  # The list grows meanwhile.
-            self._with_flattened.update([self._number] * pool.has_flattened)
+            self._with_flattened.update([self._number] * pool.has_flattened)  # Only if it has flattened records.
             pools.append(self._columns(_PoolJob(job, pool.values, job.shape)))
         steps = groupby(sorted(map(attrgetter("height", "pool.number"), self._pooled)))
         self.needs_current = True
@@ -117,6 +122,7 @@ class GraphWriter(Writer):
         return Graph(values, links, pools, [(number, len(list(same))) for (_, number), same in steps])
 
     def _column(self, job: Job) -> Column:
+        """Write pooled objects as references, and all other values as `Writer` does."""
         if job.keys is not None or isinstance(job, _PoolJob) or not self._found or _are_short(job.values):
             return super()._column(job)
         found = [self._found.get(self._key(each, job.shape), _ENTERED) for each in job.values]
@@ -142,15 +148,25 @@ class GraphWriter(Writer):
             is_container = kind in table.SEQUENCES or kind in table.MAPPINGS or kind in (shape.sequence, bytearray)
             is_object = is_container or record is not None or (shape is ANY and layout_of(kind) is not None)
             # A record is written alike under all annotations that name only its class.
-            self._owners[kind, shape] = record if shape.records == [record] else shape if is_object else None
+            if shape.records == [record]:
+                self._owners[kind, shape] = record
+            elif is_object:
+                self._owners[kind, shape] = shape
+            else:
+                self._owners[kind, shape] = None
         return id(value), self._owners[kind, shape]
 
     def _walk(self, value: Any, shape: Shape, name: str) -> _Found:
+        """Visit all objects within a top-level value, and return its size as a `_Found`."""
         whole = _Found(None)
         run(self._add_parts(whole, [(value, shape, name)], None, []))
         return whole
 
     def _visit(self, value: Any, shape: Shape, key: tuple[object, object], place: Place) -> Generator[Any, _Found, Any]:
+        """Measure an object, and put it into a pool if it is large.
+
+        Return its `_Found`; under canonical rules, that of the first equal object.
+        """
         self._found[key], found, kind = _ENTERED, _Found(value), type(value)
         found.has_flattened = shape is ANY and layout_of(kind) is not None
         tokens: list[object] = [kind]

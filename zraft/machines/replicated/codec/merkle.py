@@ -1,6 +1,6 @@
-"""The digest of the values in a table, as a Merkle tree: each container counts by the hash of its contents.
+"""The digest of the values in a table, as a Merkle tree: each container is represented by the hash of its contents.
 
-So a tree and a graph of equal values have one digest. The links and the split into columns do not count.
+So a tree and a graph of equal values have the same digest. The links and the split into columns do not affect it.
 """
 
 from collections.abc import Iterable
@@ -17,6 +17,7 @@ from zraft.machines.replicated.codec.scalars import ABSENT_KIND, LARGE_KIND, PLA
 from zraft.machines.replicated.codec.table import LONG_TEXT, Graph, encode
 
 _PLAIN_INTS = range(-1 << 63, 1 << 64)
+"""The ints that MessagePack can encode."""
 _decode_items = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
@@ -42,6 +43,7 @@ def _tokens(node: Node) -> list[Any]:
 
 
 def _of_scalars(kind: str, data: msgspec.Raw) -> list[Any]:
+    """Return the hash input for each value of a column of scalars. A long text is replaced by its hash."""
     if kind in (ABSENT_KIND, "unset"):
         return [(kind,)] * len(READERS[kind](data))
     if kind not in (PLAIN_KIND, LARGE_KIND):
@@ -56,4 +58,5 @@ def _of_scalars(kind: str, data: msgspec.Raw) -> list[Any]:
 
 
 def _hashed(rows: Iterable[Any]) -> list[tuple[bytes]]:
+    """Return the hash of each row, in a tuple of one, which tells it from a value of the type bytes."""
     return list(zip(map(methodcaller("digest"), map(sha256, map(encode, rows)))))

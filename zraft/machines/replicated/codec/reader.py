@@ -1,4 +1,9 @@
-"""Decodes a `Table` into Python values."""
+"""Decodes a `Table` into Python values.
+
+`Columns` calls `_values` for each column, after its child columns. A user's ``__post_init__`` runs to derive
+attributes, but must not change the stored data. So afterwards, all that it could reach is *refilled* with the decoded
+contents.
+"""
 
 import enum
 import functools
@@ -27,6 +32,7 @@ from zraft.machines.replicated.codec.table import ABSENT, Table, Unreadable
 from zraft.orderedset import OrderedSet
 
 _REFILLED = frozenset({"list", "deque", "set", "OrderedSet", "bytearray", table.RECORD, *MAPPINGS})
+"""The kinds of columns whose objects are mutable."""
 _MALFORMED = (msgspec.MsgspecError, ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError)
 
 
@@ -48,6 +54,7 @@ def read(written: Table, roots: Sequence[tuple[str, Shape]], *, takes_sets: bool
 
 
 def _values(node: Node) -> list[Any]:
+    """Build the values of a column from those of its child columns."""
     kind = node.column.kind
     if kind in READERS:
         return READERS[kind](node.column.data)
@@ -111,7 +118,7 @@ def _records(node: Node) -> list[Any]:
         if record.layout.post_init is not None:
             _set_attributes(node, made, len(record.layout.always_stored))
             for each in made:
-                _derive(record.layout.post_init, each)
+                _call_or_none(record.layout.post_init, each)
     if record.layout.post_init is not None:
         _set_fields(node, made)
     if node.info.attributes:
@@ -120,9 +127,10 @@ def _records(node: Node) -> list[Any]:
 
 
 def _structs(record: Record, columns: list[list[Any]], count: int) -> list[Any]:
+    """Construct `count` Structs from the values of each field; by position if possible, which is faster."""
     kind = record.kind
     names = record.kind.__struct_fields__
-    if columns and kind.__match_args__ == names and (made := _derive(list, map(kind, *columns))) is not None:
+    if columns and kind.__match_args__ == names and (made := _call_or_none(list, map(kind, *columns))) is not None:
         return made  # type: ignore[no-any-return]
     rows = zip(*columns, strict=True) if columns else repeat((), count)
     return [_struct(kind, dict(zip(names, row, strict=True))) for row in rows]
@@ -130,7 +138,7 @@ def _structs(record: Record, columns: list[list[Any]], count: int) -> list[Any]:
 
 def _struct(kind: Any, fields: dict[str, Any]) -> Any:
     """Construct a Struct, even if its ``__post_init__`` raises. Only a subclass can skip that method."""
-    made = _derive(kind, **fields)
+    made = _call_or_none(kind, **fields)
     if made is None:
         made = _without_post_init(kind)(**fields)
         vars(object)["__class__"].__set__(made, kind)
@@ -142,7 +150,7 @@ def _without_post_init(kind: Any) -> Any:
     return type(kind)(kind.__name__, (kind,), {"__module__": __name__, "__post_init__": lambda self: None})
 
 
-def _derive(function: Any, /, *arguments: Any, **options: Any) -> Any:
+def _call_or_none(function: Any, /, *arguments: Any, **options: Any) -> Any:
     """Call a function that runs a user's ``__post_init__``; return None if it raises.
 
     That method may check what holds only for a new object. The writer has stored any attribute that it fails to derive.
@@ -170,16 +178,20 @@ def _set_fields(node: Node, records: list[Any]) -> None:
 
 
 def _set_attributes(node: Node, records: list[Any], count: int | None = None) -> None:
+    """Set the stored attributes that are no fields; with `count`, only the first so many."""
     for each in node.within[len(node.info.fields) :][:count]:
         _set(node.record, records, each.step, each)
 
 
 def _set(record: Record, records: list[Any], name: str, source: Node) -> None:
-    any(map(record.layout.setter(name), records, repeat(name), counted(source.values, len(records))))  # All are None.
+    """Set one field or attribute of each record to its value in the column `source`."""
+    # A fast loop: the setter returns None, so `any` consumes the whole map.
+    any(map(record.layout.setter(name), records, repeat(name), counted(source.values, len(records))))
     _remove_absent(records, name, source)
 
 
 def _remove_absent(records: list[Any], name: str, source: Node) -> None:
+    """Delete an attribute again from the records that did not have it, where it was set to `ABSENT`."""
     if source.has_absent:
         for each in records:
             if getattr(each, "__dict__", {}).get(name) is ABSENT:
@@ -195,9 +207,9 @@ def _refill(node: Node) -> None:
         _set_attributes(node, node.values)
         return
     fresh = _values(node)
-    for each, right in zip(node.values, fresh, strict=True):
+    for each, decoded in zip(node.values, fresh, strict=True):
         each.clear()
         if isinstance(each, dict):
-            (OrderedDict if isinstance(each, OrderedDict) else dict).update(each, right)
+            (OrderedDict if isinstance(each, OrderedDict) else dict).update(each, decoded)
         else:
-            (each.update if isinstance(each, set | OrderedSet) else each.extend)(right)
+            (each.update if isinstance(each, set | OrderedSet) else each.extend)(decoded)

@@ -21,7 +21,7 @@ class Layout:
     """How to create the objects of one record class, and to get and set their fields and other attributes."""
 
     always_stored: tuple[str, ...] = ()
-    """The attributes that each record has beside its fields."""
+    """The attributes beside the fields that are stored for every record. Only pydantic models have any."""
 
     def __init__(self, kind: Any, fields: dict[str, str]) -> None:
         self.fields = fields
@@ -103,7 +103,9 @@ class ModelLayout(Layout):
         """Return a function that sets an attribute without pydantic's validation."""
         if name == models.FIELDS_SET:
             return lambda model, _, text: object.__setattr__(model, name, set(text.split("\0") if text else ()))
-        return object.__setattr__ if name == models.EXTRA else _put_private if name in self._private else _put_into_dict
+        if name == models.EXTRA:
+            return object.__setattr__
+        return _put_private if name in self._private else _put_into_dict
 
 
 def _put_into_dict(record: Any, name: str, value: Any) -> None:

@@ -20,8 +20,10 @@ from zraft.machines.failures import MissingZone
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.table import ABSENT, Absent, Column, Unreadable, encode
 
-PLAIN_KIND, LARGE_KIND = "plain", "large"
-"""The kinds of a column of `PLAIN` values; the second has an int beyond 64 bits."""
+PLAIN_KIND = "plain"
+"""The kind of a column of `PLAIN` values."""
+LARGE_KIND = "large"
+"""The same if one of them is an int beyond 64 bits. Each int is then written as a list of its hex string."""
 ABSENT_KIND = "absent"
 TIMES = ("datetime", "time")
 Zone = str | tuple[timedelta, str | None] | None
@@ -54,7 +56,9 @@ class _Times(msgspec.Struct, array_like=True, gc=False):
     folded: list[int]
     """The positions of the times with ``fold=1``."""
     zones: list[Zone]
+    """The distinct zones."""
     zone_numbers: list[int]
+    """For each value, the position of its zone in `zones`."""
     dates: list[Real.date] = []
 
 
@@ -104,6 +108,7 @@ def missing_zones(columns: Iterable[Column]) -> list[str]:
 
 
 def _zone(zone: Zone) -> tzinfo | None:
+    """Recreate a time zone from the result of `zone_of`."""
     if isinstance(zone, tuple):
         return timezone(zone[0]) if zone[1] is None else timezone(zone[0], zone[1])
     if zone is not None and zone not in zone_keys():  # Otherwise the name would pick a module of tzdata to import.
@@ -118,6 +123,7 @@ def zone_keys() -> frozenset[str]:
 
 
 def _write_times(values: Sequence[Any], times: list[time], dates: list[date]) -> bytes:
+    """Encode a column of times or datetimes; `times` and `dates` are their parts without a zone."""
     given = list(map(attrgetter("tzinfo"), values))
     zones: dict[Zone, int] = {}  # Equal zones may be several objects, which must not change the bytes.
     distinct = dict(zip(map(id, given), given, strict=True))
@@ -150,6 +156,7 @@ def _native(kind: Any, described_as: type) -> Scalar:
 
 
 def _as_bytes(kind: Any, described_as: type) -> Scalar:
+    """Return the encoder and decoder for a type that is stored as bytes."""
     read = Decoder(list[bytes]).decode
     return Scalar(
         kind.__name__,
@@ -160,6 +167,7 @@ def _as_bytes(kind: Any, described_as: type) -> Scalar:
 
 
 def _as_text(kind: Any, *examples: str, name: str = "", text_of: Callable[[Any], str] = str) -> Scalar:
+    """Return the encoder and decoder for a type that is stored as text, and that `kind` creates from it."""
     read = Decoder(list[bytes]).decode
     return Scalar(
         name or kind.__name__,
@@ -170,6 +178,7 @@ def _as_text(kind: Any, *examples: str, name: str = "", text_of: Callable[[Any],
 
 
 def _single(kind: str, value: object) -> Scalar:
+    """Return the encoder and decoder for a type with only one value. Its column has a zero byte for each."""
     read = Decoder(bytes).decode
     return Scalar(kind, lambda values: encode(bytes(len(values))), lambda data: [value] * len(read(data)))
 
@@ -212,7 +221,7 @@ SCALARS: dict[type, Scalar] = {
 }
 """The encoder and decoder of each scalar type, except the primitives in `PLAIN`."""
 _URLS = ("https://example.com/", "http://example.org/a?b=c")
-_OF_PYDANTIC = {
+_PYDANTIC_SCALARS = {
     name: _as_text(functools.partial(models.from_text, name), *examples, name=name, text_of=models.as_text)
     for name, examples in {"AnyUrl": _URLS, "AnyHttpUrl": _URLS, "HttpUrl": _URLS, "SecretStr": ("a", "b" * 12)}.items()
 }
@@ -220,14 +229,17 @@ _OF_PYDANTIC = {
 READERS = {
     PLAIN_KIND: _read_plain,
     LARGE_KIND: _read_large,
-    **{each.kind: each.read for each in (*SCALARS.values(), *_OF_PYDANTIC.values())},
+    **{each.kind: each.read for each in (*SCALARS.values(), *_PYDANTIC_SCALARS.values())},
 }
 """The decoding function for each kind of scalar column."""
 
 
 def is_url_or_secret(kind: Any) -> bool:
     """Return whether a class is one of pydantic's scalars, which zraft 0.12 lacks."""
-    return getattr(kind, "__name__", "") in _OF_PYDANTIC and kind.__module__ in ("pydantic.networks", "pydantic.types")
+    return getattr(kind, "__name__", "") in _PYDANTIC_SCALARS and kind.__module__ in (
+        "pydantic.networks",
+        "pydantic.types",
+    )
 
 
 def is_textual(kind: Any) -> bool:
@@ -237,4 +249,4 @@ def is_textual(kind: Any) -> bool:
 
 def scalar_of(kind: type) -> Scalar:
     """Return the encoder and decoder of a type; raise KeyError if it is no scalar."""
-    return _OF_PYDANTIC[kind.__name__] if is_url_or_secret(kind) else SCALARS[kind]
+    return _PYDANTIC_SCALARS[kind.__name__] if is_url_or_secret(kind) else SCALARS[kind]

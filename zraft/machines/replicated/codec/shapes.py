@@ -47,11 +47,15 @@ class Shape:
     keyed: "dict[str, Shape] | None" = None
     """The shape of a TypedDict's value for each key; `required` has the mandatory keys."""
     common: "Shape | None" = None
-    """One shape for all items of a tuple or TypedDict, as a wider annotation has it; None if their classes differ."""
+    """One shape that fits all items of a tuple or TypedDict; None if their classes differ.
+
+    It is the item shape that a list or dict annotation for the same values would have.
+    """
     begins_with_record = False
     """Whether a union names a record before its dict."""
     required: frozenset[str] = frozenset()
     item: "Shape"
+    """The shape of a sequence's items, as `key` and `value` are those of a mapping's."""
     key: "Shape"
     value: "Shape"
 
@@ -62,6 +66,7 @@ class Shape:
         self.enums: list[type[enum.Enum]] = []
         self.records: list[Record] = []
         self.first_by_tag: dict[str | int | None, Record] = {}
+        """The first of the records with each msgspec tag; None is the tag of untagged records."""
         self.lengths: dict[bool, range] = {}
         """The permitted lengths of a mapping (key True) and of a sequence (key False)."""
         self.names: list[str] = []
@@ -95,6 +100,7 @@ class Shape:
             raise ValueError(self.expected(values[0]) if is_other else str(error).partition(" - at `$")[0]) from None
 
     def _prepare(self) -> None:
+        """Create one decoder for all scalar annotations; if msgspec cannot, create a shape for each of them."""
         if not any(map(is_textual, self.scalars)):
             with suppress(TypeError):  # msgspec refuses this union.
                 item: Any = Union[tuple(self.scalar_annotations)]  # noqa: UP007
@@ -106,6 +112,7 @@ class Shape:
         self._members = members
 
     def _converted_by_member(self, value: Any, *, is_wire: bool) -> Any:
+        """Convert a value with each member of the union; prefer the result that keeps its type."""
         found = []
         for member in self._members:
             with suppress(ValueError):
@@ -139,7 +146,9 @@ def wire_type(kind: type) -> type:
     """Return the primitive type to which plain MessagePack reduces a scalar type."""
     if issubclass(kind, enum.Enum):
         return next((type(each.value) for each in kind), str)
-    return kind if kind in PLAIN else bytes if kind in (bytearray, memoryview) else str
+    if kind in PLAIN:
+        return kind
+    return bytes if kind in (bytearray, memoryview) else str
 
 
 def _any_shape() -> Shape:
@@ -192,6 +201,7 @@ class Record:
         return self._subclasses.get(name) or self._look_up(name)
 
     def _look_up(self, name: str) -> "Record | None":
+        """Find the subclass with this name, and build and cache its `Record`."""
         if (kind := subclasses_of(self.kind).get(name)) is None:
             return None
         if (info := usable_info(kind)) is None:
@@ -283,17 +293,19 @@ class _Builder:
         return get_origin(info.cls) or info.cls
 
     def _common(self, infos: Sequence[types.Type]) -> Shape | None:
-        typed = [
+        """Return `Shape.common` for these item types: `ANY` if none names a class, or their shape if all agree."""
+        with_classes = [
             each
             for each in infos
             if any(hasattr(part, "cls") and not is_any(part) and not scalar_type(part) for _, part in parts_of(each))
         ]
-        outlines = [[getattr(part, "cls", type(part)) for _, part in parts_of(each)] for each in typed]
-        if not typed:
+        outlines = [[getattr(part, "cls", type(part)) for _, part in parts_of(each)] for each in with_classes]
+        if not with_classes:
             return ANY
-        return self.shape(typed[0]) if len(typed) == len(infos) == outlines.count(outlines[0]) else None
+        return self.shape(with_classes[0]) if len(with_classes) == len(infos) == outlines.count(outlines[0]) else None
 
     def _add_container(self, shape: Shape, info: Any, collection: type | None) -> Any:
+        """Add a mapping or sequence to the types that a shape accepts; return its Python type."""
         if isinstance(info, types.TypedDictType):
             shape.mapping, shape.keyed = dict, {each.name: self.shape(each.type) for each in info.fields}
             shape.required = frozenset(each.name for each in info.fields if each.required)

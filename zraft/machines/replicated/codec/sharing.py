@@ -13,6 +13,7 @@ from zraft.machines.replicated.codec.table import LONG_TEXT, MAPPINGS, TEXT_PER_
 SIZE_MAX = 1 << 60
 """The cap on computed sizes, so that their sums stay cheap."""
 _SAMPLED_FROM = 512
+"""From this length on, `long_texts` first looks at a sample of a column."""
 
 
 class SharedObjects:
@@ -36,8 +37,8 @@ class SharedObjects:
     def links(self, with_flattened: set[int]) -> Links:
         """Return which values of the columns are the same object.
 
-        In the columns `with_flattened`, an object that holds a record comes back changed, so it is not linked to its
-        unflattened copies.
+        In the columns whose numbers are in `with_flattened`, an object that holds a record comes back changed. So it
+        must not be linked to its unflattened copies, and gets its negated id as its key.
         """
         if len(self._ids) == self._count:
             return {}
@@ -88,6 +89,7 @@ class Size(NamedTuple):
 def size_of(value: Any) -> Size:
     """Return the size of a value, in a time that is linear in its distinct objects. A cycle counts once."""
     sizes: dict[int, tuple[int, int, int]] = {}
+    # Each object is taken twice: first alone, and after its inner objects again, with them and its own count of values.
     waiting: list[tuple[Any, list[Any] | None, int]] = [(value, None, 0)]
     deepest = 0
     while waiting:
@@ -95,10 +97,8 @@ def size_of(value: Any) -> Size:
         if inner is not None:
             values, objects, depths = zip((count, 1, 0), *(sizes[id(part)] for part in inner), strict=True)
             depth = 1 + max(depths) if isinstance(each, (*SEQUENCE, dict)) else 0
-            sizes[id(each)], deepest = (
-                (min(sum(values), SIZE_MAX), min(sum(objects), SIZE_MAX), depth),
-                max(deepest, depth),
-            )
+            size = (min(sum(values), SIZE_MAX), min(sum(objects), SIZE_MAX), depth)
+            sizes[id(each)], deepest = size, max(deepest, depth)
         elif id(each) not in sizes:
             sizes[id(each)], parts = (1, 0, 0), list(_parts(each))
             inner = [part for part in parts if type(part) not in PLAIN]
@@ -122,6 +122,7 @@ def long_texts(values: Sequence[Any]) -> list[Any]:
 
 
 def _has_record(value: Any) -> bool:
+    """Return whether a value is a record, or contains one at any depth."""
     waiting = [value]
     seen = set[int]()
     while waiting and layout_of(type(waiting[-1])) is None:
@@ -132,6 +133,7 @@ def _has_record(value: Any) -> bool:
 
 
 def _parts(value: Any) -> Iterable[Any]:
+    """Return the keys and values, the items, or the field values that are directly within a value."""
     if type(value) in MAPPINGS:
         return chain(value, value.values())
     if isinstance(value, SEQUENCE):

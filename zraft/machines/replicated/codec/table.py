@@ -1,6 +1,7 @@
 """The format of the codec, and its errors.
 
-A column has the `kind` of its values. What follows it, in the order of the table:
+A `Table` is a list of columns for each encoded value. A `Column` has the `kind` of its values, `data` and `info`. The
+items of containers and the fields of records are in further columns, which follow breadth first:
 
 ============  ============================  ==============================  =========================================
 kind          data                          info                            columns within
@@ -135,7 +136,7 @@ ABSENT = Absent()
 def joined(containers: Sequence[Any], view: Callable[[Any], Iterable[Any]] = iter) -> list[Any]:
     """Concatenate the items of containers, or of a `view` of each.
 
-    A large container is mostly alone, so a single one is copied directly.
+    A large container is usually the only one in its column, so a single one is copied directly, which is faster.
     """
     if view is iter:
         return list(containers[0] if len(containers) == 1 else chain.from_iterable(containers))

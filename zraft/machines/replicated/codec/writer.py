@@ -1,4 +1,8 @@
-"""Encodes Python values as a `Table` of columns."""
+"""Encodes Python values as a `Table` of columns.
+
+The writer keeps a queue of columns to write. Writing a column of containers or records queues a column for their items,
+or for each field. The package's docstring explains the terms, and `table` the format.
+"""
 
 import enum
 from collections import defaultdict, deque
@@ -33,6 +37,7 @@ Root = tuple[str, Any, Shape]
 """A value with its name, for messages, and its shape."""
 _FACTORY_NAMES = {id(factory): name for name, factory in table.FACTORIES.items()}
 _NEWER = frozenset({*filter(is_textual, SCALARS), OrderedSet})
+"""The types that zraft 0.11 cannot read."""
 _LEAVES = PLAIN.union(SCALARS)
 _NO_VALUE = frozenset({UnsetType, table.Absent})
 
@@ -52,7 +57,7 @@ class Expands(Exception):
 
 
 class Job(Place):
-    """A column to write."""
+    """A column that is still to be written: its values, their shape, and its place in the tree of columns."""
 
     __slots__ = ("keys", "kinds", "kinds_above", "number", "shape", "values")
 
@@ -68,6 +73,7 @@ class Job(Place):
         self.kinds: set[type] | None = None
         """The types of the values, if known."""
         self.number = 0
+        """The position of the column in the table; set when it is written."""
 
 
 class Writer:
@@ -91,8 +97,14 @@ class Writer:
         self._rules = rules
         self._may_expand = may_expand
         self._size_max = (CANONICAL_TREE_MAX if rules.is_canonical else rules.expanded_max or SIZE_MAX) // 2
-        self._size = self._repeated = self._number = self._suspects = 0
-        """Counters: estimated values so far, duplicates among them, columns written, and signs of a cycle."""
+        self._size = 0
+        """The estimated number of values so far."""
+        self._repeated = 0
+        """How many of them are further copies of shared objects."""
+        self._number = 0
+        """The number of the next column."""
+        self._suspects = 0
+        """How many columns have suggested a reference cycle."""
         self.needs_current = False
         """Whether zraft 0.11 could not read the table."""
         self.has_urls = False
@@ -100,6 +112,7 @@ class Writer:
         self.doubts: dict[str, str] = {}
         """The iterators, functions and caches whose round trip cannot be verified, by path; set by `checked`."""
         self._texts: set[int] = set()
+        """The ids of the long texts so far."""
         self._is_strict = is_strict
         self._takes_sets = takes_sets
         self._left_out = left_out
@@ -115,16 +128,18 @@ class Writer:
         self._dicts: dict[int, Any] = {}
         """The dict or list that each record was flattened to, by the record's id."""
         self._with_flattened: set[int] = set()
+        """The numbers of the columns whose objects contain a flattened record."""
 
     def write(self, roots: Sequence[Root], *, has_links: bool = True) -> Table:
         """Encode values as a table; raises `Refused` or `Expands`."""
         self._unchecked = [value for _, value, _ in roots]
         written = [self._columns(Job(None, [value], shape, name)) for name, value, shape in roots]
         if self._size > self._size_max:
-            self._grow(0, 0)
+            self._grow(0, 0)  # Raises `Expands`, unless that is turned off.
         return Table(written, self._shared.links(self._with_flattened) if has_links else {})
 
     def _columns(self, top: Job) -> list[Column]:
+        """Write the column of a top-level value, and then all columns within it, breadth first."""
         columns = []
         self._waiting.append(top)
         while self._waiting:
@@ -134,6 +149,7 @@ class Writer:
         return columns
 
     def _column(self, job: Job) -> Column:
+        """Write one column, or split it if its values have several types."""
         if job.keys is not None:
             return self._split(job, job.keys, {})
         kinds = job.kinds or set(map(type, job.values))
@@ -146,6 +162,7 @@ class Writer:
         return self._column_of(job, kinds.pop())
 
     def _column_of(self, job: Job, kind: type) -> Column:
+        """Write a column whose values all have the type `kind`."""
         if kind in _NEWER:
             self._require_current(job, kind)
         if kind in SCALARS:
@@ -175,6 +192,7 @@ class Writer:
         raise Refused(job.path, _why_not(kind, job) + conversion_for(kind) * self._rules.is_current)
 
     def _require_current(self, job: Job, kind: type) -> None:
+        """Note that the table needs the format of zraft 0.12; raise `Refused` if the rules forbid that."""
         if not self._rules.is_current:
             raise Refused(job.path, _why_not(kind, job))
         self.needs_current = True
@@ -229,6 +247,7 @@ class Writer:
                 raise _misfit(job, str(error)) from None
 
     def _plain(self, job: Job, kinds: set[type]) -> Column:
+        """Write a column of primitives, and add its texts to the size estimate."""
         if self._is_strict:
             self._check_scalars(job, kinds)
         # The encoded size of a short column shows faster whether it has a long text.
@@ -268,6 +287,7 @@ class Writer:
             raise Refused(job.path, f"holds {error}" + ", as in value.astimezone(timezone.utc)" * is_of_zone) from None
 
     def _sequences(self, job: Job, kind: type) -> Column:
+        """Write the lengths of sequences, and queue their items: in one column, or one for each position of a tuple."""
         shape = job.shape
         values = job.values
         if kind in table.SETS and not self._takes_sets:
@@ -298,6 +318,7 @@ class Writer:
         return Column(table.SEQUENCES.get(kind, table.NAMED_TUPLE), Raw(encode(lengths)), Raw(encode(info)))
 
     def _mappings(self, job: Job, kind: Any) -> Column:
+        """Write the lengths of mappings, and queue a column for their keys and one for their values."""
         shape = job.shape
         values = job.values
         lengths = list(map(len, values))
@@ -318,6 +339,7 @@ class Writer:
         return Column(table.MAPPINGS[kind], Raw(encode(lengths)), Raw(encode(factories)))
 
     def _factory_name(self, job: Job, factory: Any) -> str:
+        """Return the stored name of a defaultdict's factory; raise `Refused` if it is not supported."""
         if factory in table.SETS and not self._takes_sets:
             raise Refused(
                 job.path, f"holds a defaultdict of sets, and {NO_SET}{OR_ORDERED_SET * self._rules.is_current}"
@@ -328,12 +350,13 @@ class Writer:
         return _FACTORY_NAMES[id(factory)]
 
     def _records(self, job: Job, record: Record) -> Column:
+        """Write a column of records, and queue a column for each field and stored attribute."""
         kind = record.kind
         values = job.values
         attributes = self._attributes_of(record) if self._stored else record.layout.always_stored
         self._note_objects(job, kind, None, len(record.fields) + len(attributes))
         self.records.append((record, values, job))
-        is_named = record.is_subclass or (len(job.shape.records) > 1 and self._names(record, job.shape))
+        is_named = record.is_subclass or (len(job.shape.records) > 1 and self._is_named_member(record, job.shape))
         info = table.RecordInfo(kind.__name__ if is_named else "", record.tag, [], [*attributes])
         for stored, field in (record.by_name if self._rules.is_current else record.fields).items():
             if not self._left_out or (kind, field.name) not in self._left_out:
@@ -346,7 +369,7 @@ class Writer:
     def _attributes_of(self, record: Record) -> Sequence[str]:
         return [*record.layout.always_stored, *sorted(name for owner, name in self._stored if owner is record.kind)]
 
-    def _names(self, record: Record, shape: Shape) -> bool:
+    def _is_named_member(self, record: Record, shape: Shape) -> bool:
         """Return whether a member of a union is written with its name."""
         if not self._rules.is_current or record.tag is not None:
             return False
