@@ -4,11 +4,21 @@
 2. `reading` finds these in a class, and `checks` validates it. `typeinfo`, `annotations`, `family` and `models` inspect
    its types.
 3. `codec`: the *exact* codec, which round-trips a value or refuses it. `legacy` is the codec of older clients, logs and
-   snapshots.
+   snapshots, and `legacysharing` keeps shared objects shared in those snapshots.
 4. `interface`: the methods of a class, and how their arguments are encoded; `answers` encodes results and exceptions.
    Clients and nodes use both.
 5. `offer`: derives the schema of a class, in the words of `names`. With `narrowing` and `defaults` it checks whether a
    changed class is compatible. `unsteady` finds defaults that vary, in the `source` of the class.
-6. `adapter`: the `StateMachine` that a node makes of the class; with `snapshots`, `querytime` and `flatwarning`.
+6. `adapter`: the `StateMachine` that a node makes of the class. `snapshots` has the format of its snapshots,
+   `querytime` notices queries that read the time, and `flatwarning` collects its warnings.
 7. `shell`: what a node does for ``zraft machine``.
+
+Terms that all of these use:
+
+* A *record* is an object with named fields: a Struct, a dataclass, or a model of pydantic or attrs.
+* A record is *flattened* if it is stored as a plain dict, because no annotation names its class.
+* A *schema* lists the commands, fields and types of a class as short phrases; see `zraft.machines.schemas`. Each node
+  offers the schema of its own class, and the cluster *enables* what all nodes offer.
+* A field is *left out* of answers and snapshots while this node has it, but it is not enabled yet.
+* A *doubt* is an iterator, function or cache in the state, of which the codec cannot tell whether it round-trips.
 """

@@ -64,11 +64,13 @@ _SHORT.maxother = 60
 
 _SHOWN_MAX = 200
 """An argument with more objects than this is shown by its type: the `repr` of a record has no limit."""
-_OF_COMMANDS = Rules(is_canonical=True)
-_OF_QUERIES = Rules(names_members=True)
-_FOR_OLD_CLIENTS = Rules(expanded_max=checked.ANSWER_VALUES_MAX)
-_OF_OLD_ANSWERS = Rules(is_current=False, expanded_max=checked.ANSWER_VALUES_MAX)
-_OF_OLD_SNAPSHOTS = Rules(is_current=False, expanded_max=checked.STATE_VALUES_MAX)
+
+# How answers and snapshots are encoded. "Old" means for a client or a cluster before zraft 0.12.
+_COMMAND_RULES = Rules(is_canonical=True)
+_QUERY_RULES = Rules(names_members=True)
+_OLD_CLIENT_RULES = Rules(expanded_max=checked.ANSWER_VALUES_MAX)
+_OLD_ANSWER_RULES = Rules(is_current=False, expanded_max=checked.ANSWER_VALUES_MAX)
+_OLD_SNAPSHOT_RULES = Rules(is_current=False, expanded_max=checked.STATE_VALUES_MAX)
 
 
 @contextmanager
@@ -84,7 +86,9 @@ def _without_collector() -> Iterator[None]:
 
 
 class Adapter:
-    """The `StateMachine` for an object of a `Replicated` class. The class's own schema is enabled until `follow`.
+    """The `StateMachine` for an object of a `Replicated` class.
+
+    Until `follow` gives it the cluster's schema, all of the class counts as enabled.
 
     Raises
     ------
@@ -100,7 +104,9 @@ class Adapter:
         self._shape = shape_of(kind)
         self._legacy = legacy.Snapshots(kind, self.offer.annotated)
         self.flat_warning = FlatWarning()
+        """The places where records were flattened to dicts."""
         self.doubt_warning = FlatWarning(DOUBTED)
+        """The places with iterators, functions or caches, which a restart creates again."""
         self.refuses_doubts = False
         """Whether a snapshot fails, not just warns, for state that a restart recreates; for tests and the simulator."""
         self.has_read_time = False
@@ -171,6 +177,7 @@ class Adapter:
             raise InvalidRequest("not a call of a method of a replicated class; use client.machine()") from None
 
     def _call(self, method: Method, request: Request, codec: int) -> bytes:
+        """Decode the arguments, call the method, and encode its result or declared exception in `codec`."""
         if codec == LEGACY_CODEC or (codec == EXACT_CODEC and request.exact is None):
             arguments = method.decode_legacy(request.arguments)
         else:
@@ -196,29 +203,41 @@ class Adapter:
             try:
                 return encode((_PLAIN_FORM, result))
             except (OverflowError, UnicodeEncodeError):
-                # A table keeps a large int, and says what is wrong with a str.
+                # The full codec can store a large int, and explains what is wrong with a str.
                 return self._answer(method, result, self._rules(method, request))
         return self._answer(method, result, self._rules(method, request))
 
     def _rules(self, method: Method, request: Request) -> Rules:
+        """Return the rules for encoding an answer, so that the client can read it and all nodes agree on it."""
         if method.is_command and not self._has_graphs:
-            return _OF_OLD_ANSWERS
-        rules = _FOR_OLD_CLIENTS if request.further_uses is None else _OF_COMMANDS if method.is_command else _OF_QUERIES
+            return _OLD_ANSWER_RULES
+        is_old_client = request.further_uses is None
+        if is_old_client:
+            rules = _OLD_CLIENT_RULES
+        elif method.is_command:
+            rules = _COMMAND_RULES
+        else:
+            rules = _QUERY_RULES
         return rules if URLS in self._names else _without_urls(rules)
 
     def _stops_for_zones(self, method: Method, request: Request) -> bool:
-        """Return whether a missing time zone stops this node. The logs of zraft 0.11 replay with their refusals."""
+        """Return whether a missing time zone stops this node.
+
+        In a log of zraft 0.11 it does not: such a command was refused then, so a replay must refuse it too.
+        """
         return method.is_command and (self._has_graphs or request.further_uses is not None)
 
     def missing_zone(self, commands: list[bytes]) -> str:
         """Return a time zone that the commands use and this host lacks, or "". A leader appends no such command."""
-        for command in commands if b"time" in b"".join(commands) else ():
+        may_have_times = b"time" in b"".join(commands)  # A column of times has that word in its kind.
+        for command in commands if may_have_times else ():
             with suppress(InvalidRequest):  # All nodes refuse that command.
                 if zones := _missing_zones(self._request(command)):
                     return zones[0]
         return ""
 
     def _exact_arguments(self, method: Method, request: Request) -> dict[str, Any]:
+        """Decode the arguments in the exact codec, and note warnings about those that did not round-trip."""
         if request.codec != EXACT_CODEC or request.exact is None:
             raise InvalidRequest(f"the request has codec {request.codec}, which needs a newer zraft on the nodes")
         try:
@@ -236,10 +255,12 @@ class Adapter:
         return arguments
 
     def _is_declared(self, kind: type[BaseException], method: Method) -> bool:
+        """Return whether the class declares this exception in `errors`. For a command, it must also be enabled."""
         is_known = not method.is_command or error_name(kind) in self._names
         return is_known and self.interface.errors.declared.get(kind.__name__) is kind
 
     def _raised(self, method: Method, error: Exception, declared: list[type], rules: Rules) -> bytes:
+        """Encode a declared exception as an answer."""
         names, left_out = (self._names, self._left_out) if method.is_command else (None, ())
         raised, flattened = self.interface.errors.write(error, declared, names, left_out, rules)
         if flattened:
@@ -247,6 +268,7 @@ class Adapter:
         return encode((Form.RAISED, raised))
 
     def _answer(self, method: Method, result: Any, rules: Rules) -> bytes:
+        """Encode a result in the exact codec. If it would not round-trip, the answer has the reason instead."""
         if rules.is_current and _is_flat(result):
             with suppress(OverflowError, UnicodeEncodeError):  # As for a plain result.
                 return encode((_PLAIN_FORM, result))
@@ -315,12 +337,13 @@ class Adapter:
 
     @_without_collector()
     def _written(self) -> tuple[bytes, bytes]:
+        """Return the header and the body of a snapshot in the exact codec."""
         roots = [(self._kind.__name__, self.state, self._shape)]
         table, writer = checked.write(
             roots,
             left_out=self._left_out,
             always_compares=True,
-            rules=Rules(has_urls=URLS in self._names) if self._has_graphs else _OF_OLD_SNAPSHOTS,
+            rules=Rules(has_urls=URLS in self._names) if self._has_graphs else _OLD_SNAPSHOT_RULES,
         )
         require_subclasses(writer.records, self._names)
         if writer.doubts and self.refuses_doubts:
@@ -377,8 +400,11 @@ class Adapter:
             self.awaits_migration = True
 
     def _enable_schema(self, schema: Schema) -> None:
-        self._version, self._names = schema.version, schema.all_names
-        self.is_exact, self._has_graphs = EXACT in self._names, GRAPHS in self._names
+        """Derive from a schema which version, codec, commands and fields are enabled."""
+        self._version = schema.version
+        self._names = schema.all_names
+        self.is_exact = EXACT in self._names
+        self._has_graphs = GRAPHS in self._names
         self._commands = {each.name: each for each in self.interface.commands if command_name(each.name) in self._names}
         self._left_out = {(record, field.name) for record, field in self.offer.new_fields(schema)}
 
@@ -390,7 +416,12 @@ def _without_urls(rules: Rules) -> Rules:
 
 def _is_flat(result: Any) -> bool:
     """Return whether a result is a list or dict of short plain values, which MessagePack keeps as it is."""
-    items = result if type(result) is list else [*result, *result.values()] if type(result) is dict else None
+    if type(result) is list:
+        items = result
+    elif type(result) is dict:
+        items = [*result, *result.values()]
+    else:
+        items = None
     return items is not None and PLAIN.issuperset(map(type, items)) and not long_texts(items)
 
 

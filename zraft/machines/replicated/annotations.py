@@ -34,6 +34,7 @@ _INSTEAD = {
     "Self": "the name of the class",
     "Fraction": "a Decimal, or two ints",
 }
+"""For some types that cannot be stored, by name: what an error message recommends instead."""
 _KINDS: Mapping[type, tuple[str, ...]] = {
     **dict.fromkeys((types.UnionType, types.Metadata), ()),
     **dict.fromkeys((types.StructType, types.DataclassType), ("a record",)),
@@ -68,11 +69,12 @@ def conversion_for(kind: type) -> str:
     if kind.__module__.partition(".")[0] == "numpy":
         return f"; convert numpy's {kind.__name__} with {'.tolist()' if kind.__name__ == 'ndarray' else '.item()'}"
     base = next((each for each in kind.__mro__[1:] if each in PLAIN), None)
-    is_kept = base is None or kind in PLAIN or issubclass(kind, enum.Enum)
-    return "" if is_kept else f"; convert it with {getattr(base, '__name__', '')}(value)"
+    needs_no_conversion = base is None or kind in PLAIN or issubclass(kind, enum.Enum)
+    return "" if needs_no_conversion else f"; convert it with {getattr(base, '__name__', '')}(value)"
 
 
 def _shared_defaults(part: types.Type, place: str) -> Iterator[str]:
+    """Yield a mistake for each field whose default is a collection that all instances would share."""
     for field in getattr(part, "fields", ()):
         if type(field.default) in COLLECTIONS and is_collection(field.type):
             name = type(field.default).__name__
@@ -96,7 +98,8 @@ def has_class(info: types.Type, test: Callable[[Any], bool]) -> bool:
 def kinds_in(info: types.Type, within: tuple[type, ...] = ()) -> set[str]:
     """Return the schema's words for the values that a type accepts, without those in its records. `Any` has none.
 
-    They include all on which the meaning of a stored value depends: the numbers of an enum, and a tuple's positions.
+    They include everything that a stored value's meaning depends on, such as an enum's values or a tuple's positions.
+    `within` has the enclosing classes, to end the recursion.
     """
     match info:
         case types.AnyType() | types.CustomType():
@@ -185,7 +188,7 @@ def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> 
     waiting = [whole]
     seen = set[int]()
     changes: list[tuple[Any, types.Field]] = []
-    hashed: list[tuple[Any, list[Any]]] = []
+    to_rehash: list[tuple[Any, list[Any]]] = []
     while waiting:
         value = waiting.pop()
         if not (isinstance(value, (*SEQUENCE, dict)) or type(value) in records) or id(value) in seen:
@@ -194,7 +197,7 @@ def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> 
         if isinstance(value, (*SEQUENCE, dict)):
             waiting += (*value, *value.values()) if isinstance(value, dict) else value
         if isinstance(value, dict | OrderedSet) and not PLAIN.issuperset(map(type, value)):
-            hashed.append((value, list(value.items() if isinstance(value, dict) else value)))
+            to_rehash.append((value, list(value.items() if isinstance(value, dict) else value)))
         for field in records.get(type(value), ()):
             if (type(value), field.name) not in fields:
                 waiting.append(getattr(value, field.name, None))
@@ -203,11 +206,12 @@ def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> 
     for record, field in changes:
         set_field(record, field.name, default_of(field))
         getattr(record, models.FIELDS_SET, set()).discard(field.name)
-    for container, contents in hashed:  # The hash of a key may have changed.
+    for container, contents in to_rehash:  # The hash of a key may have changed.
         container.clear()
         container.update(dict(contents) if isinstance(container, dict) else contents)
 
 
 def set_field(record: Any, name: str, value: Any) -> None:
     """Set a field, even if the record is frozen."""
-    (msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__)(record, name, value)
+    setter = msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__
+    setter(record, name, value)

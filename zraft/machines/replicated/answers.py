@@ -1,8 +1,10 @@
 """The answer to a call: how a node writes a result or a declared exception, and how a client reads it.
 
-An answer is an array of two. In the `legacy` codec its first item is a text: empty before a result, or the name of an
-exception before ``[args, attributes]``. Otherwise it is a `Form`. A result has no links, since nodes compare its bytes.
-For the same reason, the `Graph` of a command's result merges all equal objects into one.
+An answer is an array of a tag and a payload. In the exact codec, the tag is a `Form`. In the `legacy` codec it is a
+text: empty for a result, or else the name of an exception, whose payload is ``[args, attributes]``.
+
+Nodes compare the bytes of answers, so those must not depend on which objects are shared. So a result has no `Links`,
+and the `Graph` of a command's result merges all equal objects into one.
 """
 
 import sys
@@ -37,6 +39,7 @@ class Form(IntEnum):
     PLAIN = 1
     """A result that MessagePack keeps as it is."""
     TABLE = 2
+    """A result in the exact codec: a `Table` or a `Graph`."""
     RAISED = 3
     """The payload is a declared exception, as a `Raised`."""
     UNSENT = 4
@@ -45,7 +48,7 @@ class Form(IntEnum):
 
 def is_exception(answer: bytes) -> bool:
     """Return whether an answer in the exact codec is a declared exception."""
-    return answer.startswith(bytes([0x92, Form.RAISED]))
+    return answer.startswith(bytes([0x92, Form.RAISED]))  # 0x92 begins an array of two.
 
 
 class Part(msgspec.Struct, array_like=True):
@@ -86,6 +89,10 @@ class Errors:
         return {name: kind for each in found for name, kind in each.items() if name not in self.declared}
 
     def _name_of(self, kind: type) -> str:
+        """Return the name under which an exception class is sent.
+
+        It includes the module only for a library's subclass of a built-in exception, which is not part of the schema.
+        """
         bases = [each for each in kind.__mro__ if self.declared.get(each.__name__) is each]
         is_own = _package_of(kind) == self._package or any(_package_of(e) not in sys.stdlib_module_names for e in bases)
         return kind.__name__ if is_own or kind in bases else f"{kind.__module__}.{kind.__name__}"
@@ -107,9 +114,11 @@ class Errors:
         family = [each for each in type(error).__mro__ if issubclass(each, tuple(declared))]
         kinds = [each for each in family if self._is_enabled(each, declared, enabled)]
         raised = Raised([self._name_of(each) for each in kinds], [], {}, [])
-        shapes, flattened = self._shapes_of(kinds[0], rules), dict[str, type]()
+        shapes = self._shapes_of(kinds[0], rules)
+        flattened = dict[str, type]()
 
         def part(name: str, value: Any, annotated: Iterable[str]) -> Part:
+            """Encode a value under the first annotation that fits, else under `Any`, else as a plain stand-in."""
             for annotation in (*annotated, ""):
                 roots = [(f"{kinds[0].__name__}.{name}", value, shapes.get(annotation, ANY))]
                 try:
@@ -142,6 +151,7 @@ class Errors:
         return enabled is None or kind in declared or is_foreign or subclass_name(kind) in enabled
 
     def _shapes_of(self, kind: type, rules: Rules = CURRENT) -> dict[str, Shape]:
+        """Return the shapes of an exception's annotated attributes and parameters that `rules` allow, by name."""
         if (kind, rules) not in self._shapes:
             shapes = {
                 name: shape_of(each)
@@ -185,7 +195,7 @@ def annotations_in(kind: Any) -> dict[str, Any]:
 
 
 def require_subclasses(records: Iterable[tuple[Any, Any, Any]], enabled: Container[str] | None) -> None:
-    """Raise `Refused` if the `Writer.records` have a subclass that some node may lack."""
+    """Raise `Refused` if `records`, from a `Writer`, have a subclass that is not enabled, so some node may lack it."""
     for record, _, place in records:
         if enabled is not None and record.is_subclass and subclass_name(record.kind) not in enabled:
             why = "is not in force; import it in the module of the class, on all nodes"
@@ -226,10 +236,15 @@ def _attributes(error: Exception) -> dict[str, Any]:
 
 
 def _slots(kind: type) -> dict[str, Any]:
+    """Return the slot descriptors of an exception class, by name."""
     members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
-    # An AttributeError holds the whole object at fault.
+    # The slots of an AttributeError are not sent, since they hold the whole object at fault.
     is_kept = not issubclass(kind, AttributeError | BaseExceptionGroup)
-    return {n: e for n, e in members.items() if is_kept and isinstance(e, MemberDescriptorType) and n[:2] != "__"}
+    return {
+        name: member
+        for name, member in members.items()
+        if is_kept and isinstance(member, MemberDescriptorType) and name[:2] != "__"
+    }
 
 
 def _stand_in(value: Any) -> Any:

@@ -27,9 +27,11 @@ from zraft.machines.replicated.reading import (
 from zraft.machines.replicated.typeinfo import annotations_of
 
 _RESERVED = {"version": "version = 2", "errors": "errors = (QueueEmpty,)", "at": ""}
+"""The names that a class cannot use for a field or method, each with an example of its proper use, if it has one."""
 _UNREADABLE = "{}: its type annotations cannot be read: {}; define or import that at the top of the module"
 _NAMED = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 _DATA = (int, float, str, bytes, bytearray, list, tuple, dict, set, frozenset, type(None))
+"""The types of class attributes that look like a field whose annotation was forgotten."""
 
 
 @functools.cache
@@ -73,6 +75,7 @@ def _mistakes_in_fields(kind: Any) -> Iterator[str]:
 
 
 def _mistake_in_default(field: msgspec.structs.FieldInfo) -> str:
+    """Return why the default of a field cannot be stored; empty if it can."""
     default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
     if isinstance(default, dataclasses.Field):
         return "write msgspec.field in place of dataclasses.field"
@@ -91,7 +94,10 @@ def _mistake_in_default(field: msgspec.structs.FieldInfo) -> str:
 
 
 def _has_always_loaded(default: Any, annotation: Any) -> bool:
-    """Return whether the legacy codec takes a default. Such a class loads, and its snapshot says what is wrong."""
+    """Return whether the legacy codec accepts a default.
+
+    Earlier versions loaded such a class, so it must still load. Its first snapshot then reports what is wrong.
+    """
     try:
         legacy.decoder(annotation)(msgspec.msgpack.encode(default))
     except UNSTORABLE:

@@ -68,6 +68,7 @@ def _fields_of_rows(info: Any, seen: set[int]) -> Iterator[types.Field]:
 
 
 def _kind_of(field: types.Field) -> str | None:
+    """Return the words that a schema appends to a field's name for its default; None if it cannot be described."""
     try:
         if varies(field) or _calls_clock(field):
             return AS_VARYING
@@ -81,7 +82,7 @@ def _kind_of(field: types.Field) -> str | None:
 
 
 def masked(default: Any, info: types.Type) -> Any:
-    """Return a default, with a mask for a plain str under `SecretStr`: errors and the status show a schema's names."""
+    """Return a default, masked if it is a plain str for a `SecretStr`, since errors and the status show schemas."""
     return _mask(default) if isinstance(default, str) and has_class(info, models.is_secret) else default
 
 
@@ -96,9 +97,9 @@ def _outline(value: Any, records: list[Any]) -> Any:
     if layout_of(kind) is not None:
         records.append(value)
         fields = getattr(type_info(kind), "fields", ())
-        held = {each.name: _outline(masked(getattr(value, each.name), each.type), records) for each in fields}
-        usual = {each.name: _outline(masked(default_of(each), each.type), []) for each in fields}
-        return {name: each for name, each in held.items() if each != usual[name]}
+        values = {each.name: _outline(masked(getattr(value, each.name), each.type), records) for each in fields}
+        field_defaults = {each.name: _outline(masked(default_of(each), each.type), []) for each in fields}
+        return {name: each for name, each in values.items() if each != field_defaults[name]}
     if models.is_secret(kind):
         return _mask(value.get_secret_value())
     if isinstance(value, dict):
@@ -108,11 +109,9 @@ def _outline(value: Any, records: list[Any]) -> Any:
             )
             for key, each in value.items()
         }
-        return (
-            {"factory": factory.__name__, "items": items}
-            if (factory := getattr(value, "default_factory", None))
-            else items
-        )
+        if factory := getattr(value, "default_factory", None):
+            return {"factory": factory.__name__, "items": items}
+        return items
     if isinstance(value, SEQUENCE):
         listed = [_outline(each, records) for each in value]
         return {"maxlen": value.maxlen, "items": listed} if isinstance(value, deque) else listed
@@ -120,7 +119,10 @@ def _outline(value: Any, records: list[Any]) -> Any:
 
 
 def _calls_clock(field: types.Field) -> bool:
-    """Return whether a factory reads a clock or the environment, also through other functions."""
+    """Return whether a factory reads a clock or the environment, also through other functions.
+
+    This calls the factory under a profiler, which notes each C function that it calls, and any code of `os`.
+    """
     called: set[str] = set()
 
     def note(frame: FrameType, event: str, function: Any) -> None:
@@ -138,6 +140,7 @@ def _calls_clock(field: types.Field) -> bool:
 
 
 def _reads_clock(factory: Callable[[], Any]) -> bool:
+    """Return whether the code of a factory mentions a clock by name. This does not call the factory."""
     code = getattr(factory, "__code__", None)
     names = getattr(factory, "__globals__", {})
     called = set(getattr(code, "co_names", ())) or {getattr(factory, "__name__", "")}

@@ -5,9 +5,11 @@ from collections.abc import Mapping
 
 PLACES_MAX = 3
 FLATTENED = "has no type annotation for {}, so that comes back in plain types; name its class in a type annotation"
+"""The warning for records that were flattened; ``{}`` stands for their places."""
 DOUBTED = (
     "holds {}, which a restart makes anew, so nodes may diverge; keep its state in a field, or use a plain property"
 )
+"""The warning for iterators, functions and caches."""
 
 
 class FlatWarning:
@@ -16,8 +18,9 @@ class FlatWarning:
     def __init__(self, wording: str = FLATTENED) -> None:
         self._wording = wording
         self._in_state = mmap.mmap(-1, mmap.PAGESIZE)
-        """The newest snapshot's findings, as NUL-terminated text. Shared memory: forked children write snapshots."""
+        """The newest snapshot's findings, as NUL-terminated text; in shared memory, since a forked child writes it."""
         self._in_calls: dict[str, None] = {}
+        """The first few findings in calls, as an ordered set."""
 
     def note_state(self, places: str) -> None:
         """Record which values of the newest snapshot do not round-trip; `places` comes from `described`."""

@@ -41,9 +41,11 @@ _decode_raised = msgspec.msgpack.Decoder(Raised).decode
 _decode_plain = msgspec.msgpack.Decoder().decode
 NESTING_MAX = 1_000
 """How many lists, tuples and dicts of an argument may lie directly within each other. Only clients check this."""
-_UNSHARED_MAX, _OBJECT_COST = 5_000_000, 30
-"""The largest result, in values, whose shared objects are copied apart, which is slow; and the cost per object."""
-_OF_ARGUMENTS = Rules(names_members=True)
+_UNSHARED_MAX = 5_000_000
+"""The size, in values, up to which a client gives each occurrence of a shared object its own copy, which is slow."""
+_OBJECT_COST = 30
+"""How many values a container or record adds to that size."""
+_ARGUMENT_RULES = Rules(names_members=True)
 _PLAIN_FORM = int(Form.PLAIN)
 _NO_LEGACY_ARGUMENTS = {EXACT: None}
 """Sent in place of arguments that the legacy codec would change. An older node refuses this argument, and names it."""
@@ -89,6 +91,7 @@ class Method:
 
     def __init__(self, name: str, function: Callable[..., Any], errors: Errors, namesakes: Mapping[type, str]) -> None:
         self._namesakes = namesakes
+        """The unique title of each record class that shares its name with another."""
         self.name = name
         self.function = function
         self._errors = errors
@@ -99,7 +102,8 @@ class Method:
         self._shapes = {each: shape_of(annotation) for each, annotation in self.annotations.items()}
         self.secrets = {name for name, each in self.annotations.items() if has_class(type_info(each), models.is_secret)}
         """The arguments with a `SecretStr`. Their `repr` is not safe, since a model may hold a plain str there."""
-        self.result_place, self.result_shape = f"the result of {name}", shape_of(self.result_annotation)
+        self.result_place = f"the result of {name}"
+        self.result_shape = shape_of(self.result_annotation)
         parameters = parameters_of(function)
         self.required = frozenset(each.name for each in parameters if each.default is each.empty)
         self._positional = sum(each.kind is not each.KEYWORD_ONLY for each in parameters)
@@ -128,7 +132,11 @@ class Method:
     # -- arguments, in a client ----------------------------------------------------------------------------------------
 
     def encode(self, arguments: tuple[Any, ...], options: Mapping[str, Any]) -> bytes:
-        """Return the request for a call; raises `WrongArgument`."""
+        """Return the request for a call; raises `WrongArgument`.
+
+        For speed, this and `_encode_any` write the fields of a `Request` as a tuple. Primitive arguments take a fast
+        path.
+        """
         if len(arguments) > self._positional:
             raise self._wrong("it has too many arguments")
         try:
@@ -147,6 +155,7 @@ class Method:
         return self._encode_any(asdict(given))
 
     def _encode_any(self, given: dict[str, Any]) -> bytes:
+        """Return the request for arguments of any type: in the legacy codec, the exact codec, or both."""
         converter = Converter()
         values = self._converted(given, converter)
         if converter.is_simple and self._fits_msgspec and (data := _legacy_bytes(values)) is not None:
@@ -154,7 +163,7 @@ class Method:
             return encode((self.name, data, uses, EXACT_CODEC, None, False, further))
         try:
             roots = [(name, value, self._shapes[name]) for name, value in values.items()]
-            table, writer = checked.write(roots, takes_sets=not self.is_command, rules=_OF_ARGUMENTS)
+            table, writer = checked.write(roots, takes_sets=not self.is_command, rules=_ARGUMENT_RULES)
         except Refused as error:
             raise self._wrong(str(error)) from None
         for (name, value), columns in zip(values.items(), table.values, strict=True):
@@ -163,17 +172,22 @@ class Method:
                     f"{name} is nested more than {NESTING_MAX:,} deep; use a flat list, or a chain of records"
                 )
         needs_current = writer.needs_current or not self._fits_msgspec
-        (uses, further), data = (
-            self._uses(values, writer.records),
-            None if needs_current else self._same_in_legacy(values),
-        )
+        uses, further = self._uses(values, writer.records)
+        data = None if needs_current else self._same_in_legacy(values)
         doubts = [path for path, what in writer.doubts.items() if what != CACHE] if writer.doubts else []
         exact = list(values), table, _arguments_of(writer.flattened), _arguments_of(doubts)
-        if data is None:
-            uses = [URLS if writer.has_urls else GRAPHS if needs_current else EXACT, *uses]
+        if data is None:  # There is no legacy form, so the cluster must have enabled the codec that the call needs.
+            if writer.has_urls:
+                needed_codec = URLS
+            elif needs_current:
+                needed_codec = GRAPHS
+            else:
+                needed_codec = EXACT
+            uses = [needed_codec, *uses]
         return encode((self.name, data or _NO_LEGACY_ARGUMENTS, uses, EXACT_CODEC, exact, False, further))
 
     def _converted(self, given: dict[str, Any], converter: Converter) -> dict[str, Any]:
+        """Return the given arguments, converted to their annotated types; raises `WrongArgument`."""
         values = {name: value for name, value in given.items() if value is not UNSET}
         if missing := self.required - values.keys():
             raise self._wrong(f"Object missing required argument `{min(missing)}`")
@@ -265,11 +279,16 @@ class Method:
         raise error
 
     def _result(self, written: Graph) -> Any:
+        """Decode a result in the exact codec.
+
+        The graph of a command's result has merged equal objects, which the caller may want to change one by one. So
+        they are separated again, by encoding the result as a tree, unless it is too large for that.
+        """
         roots = [(self.result_place, self.result_shape)]
         (result,) = read(written, roots, takes_sets=not self.is_command)
         if not (written.pools and self.is_command):
             return result
-        size = size_of(result)  # The graph has joined equal objects, which the caller may want to change one by one.
+        size = size_of(result)
         if size.values + _OBJECT_COST * size.objects > _UNSHARED_MAX:
             return result
         rules = Rules(expanded_max=_UNSHARED_MAX)
@@ -290,6 +309,7 @@ class Method:
             return _decode_plain(value)
 
     def _exception(self, form: str | int, value: msgspec.Raw) -> Exception:
+        """Return the exception to raise for an answer that is not a result."""
         if form == Form.UNSENT:
             return MachineFailed(f"{self._carried_out}, but {_decode_plain(value)}")
         if form == Form.RAISED:
@@ -307,10 +327,12 @@ class Method:
 
 
 def _arguments_of(paths: Iterable[str]) -> list[str]:
+    """Return the names of the arguments with which these dotted paths begin."""
     return sorted({path.partition(".")[0] for path in paths}) if paths else []
 
 
 def _legacy_bytes(values: dict[str, Any]) -> msgspec.Raw | None:
+    """Return arguments in plain MessagePack; None if that cannot encode them."""
     try:
         return msgspec.Raw(encode(values))
     except (*UNSTORABLE, RecursionError):
@@ -336,6 +358,7 @@ class Interface:
             record: each for annotation in self.annotations for record, each in records_in(annotation).items()
         }
         self.namesakes = titles_of_namesakes(self.records)
+        """A unique title for each record class that shares its name with another."""
         self.methods = {name: Method(name, each, self.errors, self.namesakes) for name, each in marked_in(kind).items()}
 
     @property

@@ -33,7 +33,10 @@ def decoder(annotation: Any) -> Callable[[bytes | msgspec.Raw], Any]:
 
 
 def _converted(shape: Shape, data: bytes | msgspec.Raw) -> Any:
-    """Decode a value whose annotation has gained a union or a newer type that its client or snapshot did not know."""
+    """Decode a value whose annotation msgspec cannot decode.
+
+    The class has gained a union or a newer type there, after the client or the snapshot was made.
+    """
     try:
         return Converter(is_wire=True).convert(msgspec.msgpack.decode(data), shape, "$")
     except Misfit as error:
@@ -46,7 +49,9 @@ def _collection(annotation: Any, value: Any) -> Any:
     if kind not in COLLECTIONS:
         return value
     plain = decoder(plain_annotation(annotation))(_encode(value))
-    return defaultdict(None, plain) if kind is defaultdict else Counter(plain) if kind is Counter else kind(plain)
+    if kind is defaultdict:
+        return defaultdict(None, plain)
+    return Counter(plain) if kind is Counter else kind(plain)
 
 
 def _as_list(value: Any) -> list[Any]:
@@ -101,6 +106,7 @@ class Snapshots:
             raise TypeError(f"{self._wrong_field(state)} holds what its hint does not allow: {error}") from None
 
     def _wrong_field(self, state: Any) -> str:
+        """Return the name of the first field that does not fit its annotation; else that of the class."""
         for field in msgspec.structs.fields(state):
             try:
                 if (value := getattr(state, field.name)) is not msgspec.UNSET:

@@ -1,8 +1,8 @@
 """Preserves the identity of shared objects in the snapshots of the `legacy` codec.
 
-Otherwise a change through an index would reach the list beside it only until the node restores a snapshot. So a
-snapshot lists the paths of each shared object. A step of a path is the name of a field, or a position in a list, tuple
-or dict.
+Suppose that a state has one record both in a list and in a dict that indexes the list. Plain MessagePack would restore
+two copies, and a change through the dict would no longer show in the list. So a snapshot lists the paths of each shared
+object. A step of a path is the name of a field, or a position in a list, tuple or dict.
 """
 
 from collections import Counter
@@ -53,9 +53,9 @@ class Sharing:
         for first, *others in links:
             shared = self._follow(state, first)[-1]
             for path in others:
-                *holders, copy = self._follow(state, path)
+                *parents, copy = self._follow(state, path)
                 if type(copy) is type(shared) and copy is not _MISSING:
-                    self._put(holders, path, shared)
+                    self._put(parents, path, shared)
 
     def _shared(self, state: object) -> list[int]:
         """Return the ids of the shared objects. Most states have none, so this scans level by level, without paths."""
@@ -77,11 +77,13 @@ class Sharing:
         return issubclass(kind, list | dict | bytearray) or (bool(self._fields_of(kind)) and not is_frozen)
 
     def _contents(self, kind: type, values: list[Any]) -> Iterable[Any]:
+        """Return the items or field values of some objects, which are all of type `kind`."""
         if issubclass(kind, list | tuple | dict):
             return chain.from_iterable(map(dict.values, values) if issubclass(kind, dict) else values)
         return [getattr(each, name, None) for name in self._fields_of(kind).values() for each in values]
 
     def _parts(self, value: Any) -> Iterator[tuple[Step, Any]]:
+        """Return the items or field values of an object, each with its step in a path."""
         if isinstance(value, list | tuple | dict):
             return enumerate(value.values() if isinstance(value, dict) else value)
         return ((step, getattr(value, name, None)) for step, name in self._fields_of(type(value)).items())
@@ -99,15 +101,16 @@ class Sharing:
         """Return the values along a path, from the state on; `_MISSING` from where it does not fit."""
         values: list[Any] = [state]
         for step in path:
-            holder = values[-1]
-            if isinstance(step, int) and isinstance(holder, list | tuple | dict) and step < len(holder):
-                values.append(holder[self._key(holder, step)])
+            parent = values[-1]
+            if isinstance(step, int) and isinstance(parent, list | tuple | dict) and step < len(parent):
+                values.append(parent[self._key(parent, step)])
             else:
-                name = self._fields_of(type(holder)).get(step)
-                values.append(_MISSING if name is None else getattr(holder, name))
+                name = self._fields_of(type(parent)).get(step)
+                values.append(_MISSING if name is None else getattr(parent, name))
         return values
 
     def _key(self, holder: Any, position: Any) -> Any:
+        """Return the index or key of the item at a position in a list, tuple or dict."""
         if not isinstance(holder, dict):
             return position
         if id(holder) not in self._keys:
@@ -115,6 +118,7 @@ class Sharing:
         return self._keys[id(holder)][position]
 
     def _put(self, holders: Sequence[Any], path: Path, value: Any) -> None:
+        """Put a value at the end of a path; `holders` are the objects along it. A tuple is replaced in its parent."""
         for holder, step in zip(reversed(holders), reversed(path), strict=True):
             if isinstance(step, str):
                 set_field(holder, self._fields_of(type(holder))[step], value)

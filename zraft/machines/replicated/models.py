@@ -1,4 +1,8 @@
-"""What the codec knows of pydantic 2. It imports pydantic only after the user's class has, or for a URL or secret."""
+"""All that the codec needs to know about pydantic 2.
+
+pydantic is optional, so its classes are looked up in ``sys.modules``: if the user's code has not imported it, no value
+can be a model. Only decoding a URL or a secret imports it.
+"""
 
 import datetime
 import inspect
@@ -12,8 +16,11 @@ from typing import Any, Optional, get_args
 import msgspec
 from msgspec import inspect as types
 
-FIELDS_SET, EXTRA, PRIVATE = "__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__"
-"""The names of the slots of a pydantic model."""
+# The names of the slots of a pydantic model.
+FIELDS_SET = "__pydantic_fields_set__"
+EXTRA = "__pydantic_extra__"
+PRIVATE = "__pydantic_private__"
+
 _MARKERS: dict[str, Any] = {
     "EmailStr": str,
     "JsonValue": Any,
@@ -124,8 +131,8 @@ def _with_validated_default(field: types.Field, kind: Any) -> types.Field:
         value = factory()
     except Exception:  # noqa: BLE001 - the user's validator refuses the default, or reads other fields
         return types.Field(field.name, field.name, field.type)
-    written = field.default_factory() if field.default_factory in (list, dict) else field.default
-    if type(value) is type(written) and repr(value) == repr(written):
+    unvalidated = field.default_factory() if field.default_factory in (list, dict) else field.default
+    if type(value) is type(unvalidated) and repr(value) == repr(unvalidated):
         return field
     return types.Field(field.name, field.name, field.type, False, default_factory=factory)
 

@@ -45,7 +45,7 @@ def titles_of_namesakes(records: Records) -> dict[type, str]:
     names = Counter(each.__name__ for each in records)
     places = Counter(map(_place_of, records))
     titles = {each: f"{each.__name__} of {_place_of(each)}" for each in records if names[each.__name__] > 1}
-    # The same function has defined these classes.
+    # Classes that one function has defined have the same place too. Tell them apart by a field that uses them.
     for kind in [each for each in titles if places[_place_of(each)] > 1]:
         fields = (field for each in records.values() for field in each)
         titles[kind] += " in " + min(
@@ -55,8 +55,10 @@ def titles_of_namesakes(records: Records) -> dict[type, str]:
 
 
 def _place_of(kind: type) -> str:
+    """Return the module and qualified name of a class, with slashes for dots."""
     return f"{kind.__module__}:{kind.__qualname__}".replace(".", "/")
 
 
 def _names_class(info: types.Type, kind: type) -> bool:
+    """Return whether a type mentions the class `kind`, outside the fields of records."""
     return getattr(info, "cls", None) is kind or any(_names_class(each, kind) for each in inner_types(info))

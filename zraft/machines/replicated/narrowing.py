@@ -21,8 +21,12 @@ from zraft.machines.schemas import wider_kind
 
 ANYTHING = "anything"
 LATER = ", later in a union"
-"""Suffix for a union member that only its name tells from an earlier one. Data without a name is of the first."""
+"""The suffix of a union member that looks like an earlier member in plain MessagePack.
+
+Only a class name in the data tells them apart. Data without a name belongs to the first member, so the order matters.
+"""
 _STEP = re.compile(r"""\[(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\w+)\]""")
+"""Matches one step of `Fact.place`, such as ``[item]``, ``[0]`` or ``['name']``."""
 _KEPT_WITHOUT_ANNOTATION = frozenset(
     {ANYTHING, "None", "bool", "int", "float", "str", "bytes", "list", "dict", "TypedDict"}
 )
@@ -57,15 +61,16 @@ def unpacked(data: bytes) -> set[Fact]:
 
 def facts_of(name: str, info: types.Type, place: str = "", within: tuple[Any, ...] = ()) -> Iterator[Fact]:
     """Yield a `Fact` for each kind of value that a field or argument accepts, not descending into records' fields."""
-    firsts: dict[object, object] = {}
+    first_by_family: dict[object, object] = {}
     for member, collection in members_of(info):
-        family, own = _family(member)
-        later = LATER * (firsts.setdefault(family, own) != own)
+        family, python_type = _family(member)
+        is_later = first_by_family.setdefault(family, python_type) != python_type
+        suffix = LATER if is_later else ""
         limits = limits_of(member)
         if isinstance(member, types.StructType | types.DataclassType):
             limits = {"class": (get_origin(member.cls) or member.cls).__name__}
         for kind in _kinds(member, collection):
-            yield Fact(name, place, kind + later, msgspec.json.encode(limits).decode())
+            yield Fact(name, place, kind + suffix, msgspec.json.encode(limits).decode())
         owner = getattr(member, "cls", None)
         for step, inner in () if owner is not None and owner in within else _inner(member):
             yield from facts_of(name, inner, place + step, (*within, owner))
@@ -83,6 +88,7 @@ def _family(info: Any) -> tuple[object, object]:
 
 
 def _kinds(info: Any, collection: type | None) -> list[str]:
+    """Return the words for the kinds of value that one member of a union accepts."""
     if isinstance(info, types.EnumType):
         return [f"{each.name} = {each.value!r}" for each in info.cls]
     if isinstance(info, types.LiteralType):
@@ -94,10 +100,17 @@ def _kinds(info: Any, collection: type | None) -> list[str]:
         return [f"a tuple of {len(info.item_types)}"]
     kind = collection or scalar_type(info) or SEQUENCE_TYPES.get(type(info))
     name = (kind or type(info)).__name__.removesuffix("Type")
-    return [ANYTHING if is_any(info) else "dict" if name == "Dict" else name]
+    if is_any(info):
+        word = ANYTHING
+    elif name == "Dict":
+        word = "dict"
+    else:
+        word = name
+    return [word]
 
 
 def _inner(info: Any) -> list[tuple[str, types.Type]]:
+    """Return the types directly within a container, each with its step for `Fact.place`."""
     if hasattr(info, "key_type"):
         return [("[key]", info.key_type), ("[value]", info.value_type)]
     if isinstance(info, types.TypedDictType):
@@ -115,6 +128,7 @@ def uncovered(enabled: set[Fact], own: set[Fact], classes: Container[str]) -> li
     for each in own:
         by_name[each.name].append(each)
     known = [each for each in enabled if each.name in by_name and each.kind != "Custom"]  # No data has that kind.
+    # A dict can replace a TypedDict only if it accepts str keys.
     dicts = {(each.name, each.place) for each in own if each.kind == "dict"}
     known += [
         Fact(name, f"{place}[key]", "str")
@@ -125,26 +139,29 @@ def uncovered(enabled: set[Fact], own: set[Fact], classes: Container[str]) -> li
 
 
 def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
-    own_steps = _STEP.findall(new.place)
+    """Return whether the fact `new` accepts every value that `old` accepts; `classes` names the class's records."""
+    new_steps = _STEP.findall(new.place)
     old_steps = _STEP.findall(old.place)
-    if len(own_steps) > len(old_steps) or not all(map(_includes, own_steps, old_steps)):
+    if len(new_steps) > len(old_steps) or not all(map(_includes, new_steps, old_steps)):
         return False
     if new.kind == ANYTHING:
         return not _KEPT_WITHOUT_ANNOTATION.isdisjoint((old.kind, _wider(old.kind)))
-    if len(own_steps) < len(old_steps) or new.kind not in (old.kind, _wider(old.kind)):
+    if len(new_steps) < len(old_steps) or new.kind not in (old.kind, _wider(old.kind)):
         return False
-    ours, theirs = msgspec.json.decode(new.limits), msgspec.json.decode(old.limits)
-    if "class" in theirs:  # A class may be renamed. If it is still there, the annotation names another one.
+    new_limits = msgspec.json.decode(new.limits)
+    old_limits = msgspec.json.decode(old.limits)
+    if "class" in old_limits:  # Another class name counts as a rename, unless the old class still exists.
         return bool(
-            ours["class"] == theirs["class"] or (theirs["class"] not in classes and not old.kind.endswith(LATER))
+            new_limits["class"] == old_limits["class"]
+            or (old_limits["class"] not in classes and not old.kind.endswith(LATER))
         )
-    step = ours.get("multiple_of")
-    old_step = theirs.get("multiple_of")
+    new_multiple = new_limits.get("multiple_of")
+    old_multiple = old_limits.get("multiple_of")
     return bool(
-        _lowest(ours) <= _lowest(theirs)
-        and _highest(ours) >= _highest(theirs)
-        and (step is None or (old_step is not None and old_step % step == 0))
-        and all(ours[name] == theirs.get(name) for name in ("pattern", "tz") if name in ours)
+        _lowest(new_limits) <= _lowest(old_limits)
+        and _highest(new_limits) >= _highest(old_limits)
+        and (new_multiple is None or (old_multiple is not None and old_multiple % new_multiple == 0))
+        and all(new_limits[name] == old_limits.get(name) for name in ("pattern", "tz") if name in new_limits)
     )
 
 
@@ -157,7 +174,9 @@ def _wider(kind: str) -> str:
     """Return the kind that includes a literal, a tuple of fixed length or a TypedDict."""
     if kind.endswith(LATER):
         return _wider(kind.removesuffix(LATER)) + LATER
-    return "dict" if kind == "TypedDict" else "tuple" if kind.startswith("a tuple of") else wider_kind(kind)
+    if kind == "TypedDict":
+        return "dict"
+    return "tuple" if kind.startswith("a tuple of") else wider_kind(kind)
 
 
 def _lowest(limits: dict[str, Any]) -> tuple[float, int]:
@@ -166,4 +185,5 @@ def _lowest(limits: dict[str, Any]) -> tuple[float, int]:
 
 
 def _highest(limits: dict[str, Any]) -> tuple[float, int]:
+    """Return the upper bound of some constraints, and -1 if it is exclusive."""
     return (limits["lt"], -1) if "lt" in limits else (limits.get("le", limits.get("max_length", inf)), 0)

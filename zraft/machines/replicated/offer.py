@@ -1,4 +1,8 @@
-"""Derives a class's schema, and checks it against the enabled schema."""
+"""Derives the schema that a node offers for a class, and checks the class against the schema that is enabled.
+
+`zraft.machines.schemas` explains the names in a schema. A `Schema` has them in three groups, by the version of zraft
+that introduced them: `names`, `details` and `extras`. A *namesake* is a record class with the same name as another.
+"""
 
 from collections.abc import Iterator
 from importlib.util import find_spec
@@ -46,42 +50,57 @@ class Offer:
         self.annotated = self._interface.records
         """The class itself, and the records in its fields and commands."""
         errors = self._interface.errors
-        raised = errors.own_subclasses()
-        in_errors = [
-            annotation for each in (*errors.declared.values(), *raised) for annotation in annotations_in(each).values()
+        error_subclasses = errors.own_subclasses()
+        error_annotations = [
+            annotation
+            for each in (*errors.declared.values(), *error_subclasses)
+            for annotation in annotations_in(each).values()
         ]
-        subclasses = _subclasses_in(annotations + in_errors)
-        others = {
-            record: each for annotation in (*in_errors, *subclasses) for record, each in records_in(annotation).items()
+        subclasses = _subclasses_in(annotations + error_annotations)
+        other_records = {
+            record: each
+            for annotation in (*error_annotations, *subclasses)
+            for record, each in records_in(annotation).items()
         }
-        self.records: Records = {**others, **self.annotated}
+        self.records: Records = {**other_records, **self.annotated}
         """All record classes: those in `annotated` and in exceptions, their subclasses, and the records within."""
+
+        # `Schema.names`: the commands, the errors, and the fields and arguments of the annotated records.
         slots = _fields_of(self.annotated) | dict(self._arguments())
         names = {*_with_kinds(slots), *(command_name(each.name) for each in commands)}
         names.update(map(error_name, errors.declared.values()))
+
+        # `Schema.details`: also the subclasses, and the fields of all other records.
         slots = _fields_of(self.records) | slots
         self._facts = {fact for name, (info, _) in slots.items() for fact in narrowing.facts_of(name, info)}
         details = {
             EXACT,
             *_with_kinds(slots),
-            *map(subclass_name, subclasses + raised),
+            *map(subclass_name, subclasses + error_subclasses),
         }
         details.update(each.name + AS_ANYTHING for each in self._facts if each.kind == narrowing.ANYTHING)
         ordered = tuple(sorted(names)), tuple(sorted(details - names))
         self._facts.update(self._further_facts())
+
+        # `Schema.extras`: also namesakes and default factories, and which defaults vary.
         further = set(self._extras())
         try:
             self._unsteady = list(Search(kind, self.records, further).findings())
             self.warnings = [each.warning for each in self._unsteady]
-        except Exception as error:  # noqa: BLE001 - a lazy proxy may raise at any look; the class loads all the same
+        except Exception as error:  # noqa: BLE001 - inspecting a lazy proxy may raise; the class must still load
             self._unsteady = []
             self.warnings = [f"was not searched for defaults that vary: {describe_error(error)}"]
         further.update(each.name + AS_VARYING for each in self._unsteady if each.call)
         extras = tuple(sorted(further - names - details))
+
         self.schema = Schema(kind.version, *ordered, narrowing.packed(self._facts), extras)
-        partial = {name.partition(AS)[0] for name in self.schema.all_names if is_partial(name)}
-        self.replayed = {each.name for each in self._unsteady if each.call and each.user} - partial
-        """The fields and arguments with a default from the import that a replay may use, and a user can put back."""
+        partly_shown = {name.partition(AS)[0] for name in self.schema.all_names if is_partial(name)}
+        self.replayed = {each.name for each in self._unsteady if each.call and each.user} - partly_shown
+        """The fields and arguments whose default is computed at import, and may be used by a replay of the log.
+
+        The schema keeps their first value, so that the user can write it into the class as a constant. Defaults that it
+        shows only in part are not included.
+        """
 
     def _further_facts(self) -> Iterator[narrowing.Fact]:
         """Yield the accepted types of records that share a name, and of results with a union whose order matters."""
@@ -97,6 +116,7 @@ class Offer:
             yield from facts if any(each.kind.endswith(narrowing.LATER) for each in facts) else ()
 
     def _extras(self) -> Iterator[str]:
+        """Yield the names for `Schema.extras`: the newer codecs, the records themselves, namesakes, and defaults."""
         yield GRAPHS
         yield from [URLS] if find_spec("pydantic") else []
         for record, fields in self.records.items():
@@ -110,6 +130,7 @@ class Offer:
             yield from defaults.names_of(name, types.Field(name, name, info, default=default))
 
     def _arguments(self) -> Iterator[tuple[str, _Slot]]:
+        """Yield the schema name, type and default of each argument of each command."""
         for method in self._interface.commands:
             for each in parameters_of(method.function):
                 default = msgspec.NODEFAULT if each.default is each.empty else each.default
@@ -135,11 +156,12 @@ class Offer:
         return found + inherited
 
     def _new_in(self, record: type, schema: Schema, names: frozenset[str]) -> list[types.Field]:
+        """Return the fields of one record that `schema` lacks; none if the record as a whole is new or renamed."""
         fields = self.records[record]
         title = self._interface.namesakes.get(record)
         if title and record_name(title) in names:
             return [each for each in fields if f"{title}.{each.encode_name}" not in names]
-        if title and GRAPHS in names and not self._is_elder(record, names):
+        if title and GRAPHS in names and not self._is_original(record, names):
             return []
         new = [each for each in fields if field_name(record, each) not in names]
         if record is self._kind or len(new) < len(fields) or record_name(record.__name__) in names:
@@ -148,8 +170,11 @@ class Offer:
         is_known = subclass_name(record) in names or f'{{"class":"{record.__name__}"}}'.encode() in schema.annotations
         return new if is_known and not any(each.required for each in new) else []
 
-    def _is_elder(self, record: type, names: frozenset[str]) -> bool:
-        """Return whether the schema means this record, of several with one name: it is the one that changed least."""
+    def _is_original(self, record: type, names: frozenset[str]) -> bool:
+        """Return whether an older schema, which has only one record of this name, means this one of the namesakes.
+
+        That is the namesake whose fields differ least from those in the schema.
+        """
         old = {each for each in names if each.startswith(f"{record.__name__}.") and AS not in each}
         titles = {kind: title for kind, title in self._interface.namesakes.items() if kind.__name__ == record.__name__}
         changes = {kind: len(old ^ {field_name(kind, each) for each in self.records[kind]}) for kind in titles}
@@ -170,16 +195,18 @@ class Offer:
     def lost_defaults(self, schema: Schema, before: Schema) -> list[str]:
         """Return the defaults of `schema` that vary in this class, although a replay from `before` may use them.
 
-        One that the schema has only in part cannot be put back. A constant factory may become a varying one.
+        A default that the schema shows only in part is not reported, since the user could not restore it from there. A
+        factory with a constant result may become a varying one.
         """
         used = {each.name for each in self._unsteady if each.user}
         used.update(field_name(record, field) for record, field in self.new_fields(before))
-        imported = {each.name for each in self._unsteady if each.call}
+        computed_at_import = {each.name for each in self._unsteady if each.call}
         unmarked = tuple(each for each in self.schema.extras if not each.endswith(AS_VARYING))
         return [
             name
             for name in missing_from(msgspec.structs.replace(self.schema, extras=unmarked), schema)
-            if name.partition(AS)[0] in (used & imported if name in schema.extras else used) and not is_partial(name)
+            if name.partition(AS)[0] in (used & computed_at_import if name in schema.extras else used)
+            and not is_partial(name)
         ]
 
     def tables(self, schema: Schema) -> list[str]:
@@ -204,6 +231,7 @@ def _fields_of(records: Records) -> dict[str, _Slot]:
 
 
 def _with_kinds(slots: dict[str, _Slot]) -> Iterator[str]:
+    """Yield the name of each field or argument, and that name with each kind of value and with its default."""
     for name, (info, default) in slots.items():
         yield name
         yield from (f"{name}{AS}{kind}" for kind in kinds_in(info) | default_kinds(defaults.masked(default, info)))

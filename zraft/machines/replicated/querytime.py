@@ -1,7 +1,7 @@
 """Notices when a query reads the cluster's time.
 
-The time of the applied state stands still while nothing is written. The leader commits a tick for a query that reads
-the time, and only for such a query; see `zraft.replica.requests.pending`.
+The time of the applied state stands still while nothing is written. The leader commits an entry with the current time
+(a *tick*) for a query that reads the time, and only for such a query; see `zraft.replica.requests.pending`.
 """
 
 from typing import Any, ClassVar

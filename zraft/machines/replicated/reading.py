@@ -27,11 +27,11 @@ def attributes_of(kind: type) -> dict[str, Any]:
 def marked_in(kind: type) -> dict[str, Any]:
     """Return the commands and queries of a class, also those that a decorator such as `staticmethod` hides."""
     found = attributes_of(kind).items()
-    hidden = ("__func__", "fget")
+    wrapper_attributes = ("__func__", "fget")
     return {
         name: value
         for name, value in found
-        if any(hasattr(each, MARK) for each in (value, *(getattr(value, inner, None) for inner in hidden)))
+        if any(hasattr(each, MARK) for each in (value, *(getattr(value, inner, None) for inner in wrapper_attributes)))
     }
 
 
@@ -49,6 +49,5 @@ def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
 def signature_annotations(function: Callable[..., Any]) -> tuple[dict[str, Any], Any]:
     """Return a method's argument annotations by name, and its return annotation; `Any` where there is none."""
     annotations = typing.get_type_hints(function, include_extras=True)
-    return {each.name: annotations.get(each.name, Any) for each in parameters_of(function)}, annotations.get(
-        "return", Any
-    )
+    arguments = {each.name: annotations.get(each.name, Any) for each in parameters_of(function)}
+    return arguments, annotations.get("return", Any)

@@ -97,6 +97,7 @@ def _signature(method: Method) -> Signature:
 
 
 def _request(method: Method, text: str) -> bytes:
+    """Return the request for a call whose arguments are the JSON object in `text`; raises `WrongArgument`."""
     try:
         given = dict(json.loads(text, parse_float=Decimal))
         for name, value in given.items():
@@ -123,7 +124,9 @@ def _from_json(value: Any, shapes: list[Shape], in_model: bool = False) -> Any:
     """Prepare parsed JSON for the codec.
 
     A Decimal becomes a float, except where an annotation takes a Decimal and no float. Bytes are base64, as in results.
-    The codec decodes them itself, but not `in_model`, where pydantic would take the text as UTF-8.
+    The codec decodes them itself, except within a pydantic model (`in_model`), which would take the text as UTF-8.
+
+    `shapes` has every shape that may apply to the value, since it is not known yet which member of a union it is.
     """
     records = list({id(each): each for shape in shapes for each in shape.records}.values())
     roots = [each for each in records if each.is_root]
@@ -137,7 +140,8 @@ def _from_json(value: Any, shapes: list[Shape], in_model: bool = False) -> Any:
         return _bytes_of(value) if kinds - {NoneType, bool, int, float} == {bytes} else value
     if isinstance(value, list):
         rows = [list(each.row or ()) for each in shapes]
-        rows += [[ANY] * (each.tag is not None) + [*each.shapes.values()] for each in records if each.is_array]
+        # An array-like Struct is a row too. Its tag, if it has one, comes before its fields.
+        rows += [([] if each.tag is None else [ANY]) + [*each.shapes.values()] for each in records if each.is_array]
         items = [each.item for each in shapes]
         return [
             _from_json(item, items + [row[at] for row in rows if at < len(row)], in_model)
@@ -166,6 +170,7 @@ def _bytes_of(text: str) -> bytes:
 
 
 def _outcome(method: Method, data: bytes) -> Outcome:
+    """Decode the answer to a call, and format its result as JSON or its exception as text."""
     try:
         result = method.read(data)
     except ZraftError as error:
@@ -182,6 +187,7 @@ def _outcome(method: Method, data: bytes) -> Outcome:
 
 
 def _for_json(value: Any) -> object:
+    """Convert a value that msgspec cannot turn into built-in types itself."""
     if is_textual(type(value)):
         return str(value)
     if models.is_model(type(value)):

@@ -6,7 +6,7 @@ from zraft.machines.replicated.codec.merkle import digest_of_values
 from zraft.machines.replicated.codec.table import Column, Graph, Links, Table, encode
 from zraft.machines.snapshotmarks import BY_VALUE, UNCOMPARED
 
-_OF_TREES = UNCOMPARED + b"\x93\x02"
+_TREE_PREFIX = UNCOMPARED + b"\x93\x02"
 """Begins a snapshot of zraft 0.11. The state is a list of columns, and nodes compare these bytes."""
 
 
@@ -14,9 +14,13 @@ class Head(msgspec.Struct, array_like=True):
     """The header of a snapshot. Digests skip it, since it may differ between equal states."""
 
     links: Links
+    """Which values of the state are one shared object."""
     flattened: str
+    """For the warning: the places where records were flattened to dicts."""
     awaits_migration: bool
+    """See `Adapter.awaits_migration`."""
     doubted: str = ""
+    """For the warning: the places with iterators, functions or caches."""
 
 
 _decode_tree = msgspec.msgpack.Decoder(tuple[int, Head, list[Column]]).decode
@@ -27,18 +31,18 @@ def written(head: Head, state: Table, *, is_current: bool) -> tuple[bytes, bytes
     """Encode a snapshot; return its header and its body. Without `is_current`, in the format of zraft 0.11."""
     if is_current:
         return BY_VALUE + encode(head), encode(msgspec.structs.replace(state, links={}))
-    return _OF_TREES + encode(head), encode(state.values[0])
+    return _TREE_PREFIX + encode(head), encode(state.values[0])
 
 
 def is_exact(data: bytes) -> bool:
     """Return whether a snapshot is in the exact codec, and not in the `legacy` codec."""
-    return data.startswith((BY_VALUE, _OF_TREES))
+    return data.startswith((BY_VALUE, _TREE_PREFIX))
 
 
 def parts_of(data: bytes) -> tuple[Head, Graph]:
     """Return the head and the state of a snapshot."""
     array = memoryview(data)[len(UNCOMPARED) :]
-    if data.startswith(_OF_TREES):
+    if data.startswith(_TREE_PREFIX):
         _, head, columns = _decode_tree(array)
         return head, Graph([columns], head.links)
     _, head, state = _decode_graph(array)

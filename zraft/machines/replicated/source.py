@@ -1,4 +1,7 @@
-"""Reads the source of a user's modules: what a name stands for, and where its value was computed. It runs nothing."""
+"""Static analysis of a user's modules, for `unsteady`: what a name stands for, and which expression gave its value.
+
+It reads the source and the objects that exist already, and runs none of the user's code.
+"""
 
 import ast
 import inspect
@@ -57,6 +60,10 @@ class Scope(NamedTuple):
     def _assigned(
         self, name: str, line: int = sys.maxsize, passed: tuple[ModuleType, ...] = ()
     ) -> Iterator[tuple[ast.AST, "Scope"]]:
+        """Yield the expression that was assigned to a name, with its scope, following imports.
+
+        `passed` has the modules that were searched already, since imports may be circular.
+        """
         binding, scope = self.binding(name, line)
         if isinstance(binding, ast.Assign | ast.AnnAssign) and binding.value:
             yield binding.value, scope
@@ -110,6 +117,7 @@ _parse = lru_cache(maxsize=64)(ast.parse)
 
 @lru_cache(maxsize=1024)
 def _bindings(body: ast.AST) -> dict[str, list[Any]]:
+    """Return, by name, the assignments, parameters, imports and definitions that bind it in a body, in order."""
     found: dict[str, list[Any]] = {}
     for each in statements_of(body):
         match each:

@@ -17,7 +17,10 @@ from zraft.machines.replicated.codec.scalars import SCALARS, Real, is_textual
 from zraft.orderedset import OrderedSet
 
 COLLECTIONS: dict[type, type] = {deque: list, OrderedSet: list, Counter: dict, OrderedDict: dict, defaultdict: dict}
-"""Maps each special container to the plain one that describes it, within a `Metadata` that `collection_of` reads."""
+"""Maps each special container to the plain one as which it is described.
+
+A `Metadata` around that description names the real container; see `collection_of`.
+"""
 ANNOTATION_ERRORS = (TypeError, ValueError, NameError, NotImplementedError)
 """What msgspec raises for an annotation that it cannot use."""
 _ALIASES_MAX = 8
@@ -54,7 +57,10 @@ def plain_annotation(annotation: Any) -> Any:
     origin = get_origin(annotation) or annotation
     arguments = get_args(annotation)
     plain: Any = COLLECTIONS[origin]
-    return plain[(*arguments, Any) if origin is Counter else arguments] if arguments else plain
+    if arguments:
+        parameters = (*arguments, Any) if origin is Counter else arguments  # A Counter names only its key type.
+        return plain[parameters]
+    return plain
 
 
 def inner_types(info: types.Type) -> Iterator[types.Type]:
@@ -111,10 +117,12 @@ class _Translator(types._Translator):
     """msgspec's translator of annotations into descriptions, without the check that msgspec can decode them."""
 
     fits_msgspec = True
+    """Whether msgspec itself supports all that was translated so far."""
     _aliases: tuple[Any, ...] = ()
     """The type aliases that enclose the annotation being translated, within its class."""
 
     def translate(self, typ: Any) -> types.Type:
+        """Describe an annotation, after resolving type aliases and pydantic's markers."""
         around = self._aliases
         alias = get_origin(typ) or typ
         try:
@@ -136,9 +144,19 @@ class _Translator(types._Translator):
             self._aliases = around
 
     def _translate_inner(self, t: Any, args: Any, **limits: Any) -> types.Type:  # type: ignore[override]
+        """Describe the type `t` with its arguments and constraints; msgspec calls this for each part.
+
+        A decoder is created here only for its errors: it raises if the constraints, a Literal or an enum are invalid.
+        """
         if type(t).__name__ == "TypeAliasType" or models.meant_by(t) is not t:
             return self.translate(t[args] if args else t)
-        kind: Any = PosixPath if t is Path else t.__base__ if getattr(t, "__module__", "") == "freezegun.api" else t
+        kind: Any
+        if t is Path:
+            kind = PosixPath
+        elif getattr(t, "__module__", "") == "freezegun.api":  # Its stand-in for a date or datetime.
+            kind = t.__base__
+        else:
+            kind = t
         if kind is not t or kind is OrderedSet or is_textual(kind) or models.is_model(kind):
             self.fits_msgspec = False
         if limits:
@@ -161,6 +179,7 @@ class _Translator(types._Translator):
         return info  # type: ignore[no-any-return]
 
     def _described(self, kind: Any, args: Any, limits: dict[str, Any]) -> Any:
+        """Describe a pydantic model from its fields, and any other type as msgspec does."""
         if isinstance(kind, type) and kind.__module__ != "builtins" and kind is not Union:
             self._aliases = ()
         known = len(self.cache)
@@ -183,6 +202,7 @@ class _Translator(types._Translator):
 
 
 def _checked_union(info: types.UnionType) -> types.Type:
+    """Return a union that msgspec refuses if the exact codec can tell its members apart; else an `Unusable`."""
     members = [each for each, _ in members_of(info)]
     sequences = sum(isinstance(each, types.CollectionType | types.TupleType | types.NamedTupleType) for each in members)
     if max(sequences, sum(isinstance(each, types.DictType | types.TypedDictType) for each in members)) > 1:

@@ -3,8 +3,10 @@
 There are two kinds. ``created: datetime = datetime.now()`` is computed at each import. A factory such as `uuid4` is
 harmless in a caller, which sends the value, but not in a command that makes the record.
 
-A second import would repeat the module's side effects, and miss ``date.today()``. The source does not show everything
-either, so a finding is a warning.
+Importing the module twice and comparing would repeat its side effects, and would still miss ``date.today()``. So this
+module reads the source instead. That does not show everything either, so a finding is only a warning.
+
+A default's *user* is the code on a node that creates a record without giving that field: the first state, or a command.
 """
 
 import ast
@@ -38,9 +40,13 @@ _VARYING = defaults.CLOCKS.union(
 _READS_CLOCK_WITH = {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1}
 """The number of arguments with which these functions of `time` read the clock."""
 _DECLARES = ("Field", "field", "attrib", "PrivateAttr")
+"""The functions that declare a field with a default or a factory."""
 _CONSTRUCTS = ("model_validate", "model_validate_json", "model_construct", "parse_obj", "from_orm")
+"""The class methods of pydantic that create a model from a dict or similar."""
 _INSPECTS = ("isinstance", "issubclass", "cast", "fields", "super")
+"""The functions that take a class without creating an object of it."""
 _DUMPS = ("model_dump", "dict", "asdict", "vars")
+"""The functions that turn a record into a dict of its fields."""
 
 
 class Finding(NamedTuple):
@@ -50,7 +56,7 @@ class Finding(NamedTuple):
     call: str
     """The call that computes the default at the import; empty for a factory."""
     user: str
-    """What takes the default on a node; empty if only callers do."""
+    """The code on a node that uses the default, in words; empty if only clients use it."""
     is_private: bool = False
     """Whether it is a private attribute of a model, which the constructor does not take."""
 
@@ -68,7 +74,7 @@ class Finding(NamedTuple):
 
 
 class Search:
-    """The search in one class, given its records and the names of its schema."""
+    """Finds the varying defaults of one class, given its records and the names of its schema."""
 
     def __init__(self, kind: type[Replicated], records: Records, names: Container[str]) -> None:
         self._kind = kind
@@ -84,9 +90,13 @@ class Search:
             if field.default_factory is not NODEFAULT
             and (field_name(record, field) + AS_VARYING in names if record in records else defaults.is_varying(field))
         }
+        """The fields whose default factory varies, each as its record class and its name."""
         self._users: dict[tuple[type, str], str] = {}
+        """For each field whose default a node uses: the first user that was found."""
         self._user = "the first state"
+        """The user whose code is being visited."""
         self._waiting: list[tuple[ast.AST, Scope]] = []
+        """The parts of the source that are still to be visited."""
 
     def findings(self) -> Iterator[Finding]:
         """Yield the defaults that are computed at the import, and the varying factories that a node may call."""
@@ -125,7 +135,7 @@ class Search:
     # -- what is computed at the import --------------------------------------------------------------------------------
 
     def _varying_call(self, waiting: list[tuple[ast.AST, Scope]]) -> str:
-        """Return a call with a varying result from which some expressions get their value, or ""."""
+        """Follow expressions to where their values come from; return the first call whose result varies, or ""."""
         for node, scope in _each_once(waiting):
             if isinstance(node, ast.Call):
                 called = scope.object_of(node.func)
@@ -144,6 +154,7 @@ class Search:
     # -- which records a node makes ------------------------------------------------------------------------------------
 
     def _find_users(self) -> None:
+        """Fill `_users` by visiting all code that the first state and each command may run."""
         self._note_made(self._kind, {})
         self._visit_all()
         for method in self._interface.commands:
@@ -183,7 +194,7 @@ class Search:
         return [each for each in parts if each not in annotations]
 
     def _enter(self, function: Any, owner: Any) -> None:
-        """Have the body of a user's function or class visited; `owner` is the class of a method."""
+        """Queue the body of a user's function or class for a visit; `owner` is the class of a method."""
         function = function.fget if isinstance(function, property) else function
         function = function.__func__ if isinstance(function, classmethod | staticmethod) else function
         is_own = callable(function) and self._is_own(inspect.getmodule(function))
@@ -192,7 +203,10 @@ class Search:
             self._waiting.append((scope.nodes[0], scope))
 
     def _note_made(self, record: type, given: dict[str, set[str] | None], *, converts: bool = False) -> None:
-        """Note the defaults that a new record takes, and those of the records that it makes of dicts."""
+        """Note the defaults that a new record uses, and those of the inner records that it creates from dicts.
+
+        `given` is the result of `_given`. With `converts`, dicts become records even if the class is not of pydantic.
+        """
         for name, member in (each for base in record.__mro__ for each in vars(base).items()):
             if name in ("__post_init__", "__attrs_post_init__", "model_post_init", "__init__"):
                 self._enter(member, record)
@@ -208,7 +222,7 @@ class Search:
                     self._users = {(inner, e.name): self._user for e in fields if e.name not in keys} | self._users
 
     def _given(self, record: type, call: ast.Call, scope: Scope) -> dict[str, set[str] | None]:
-        """Return the fields that a call gives to a record, as `_keys` does."""
+        """Return the fields that a constructor call passes to a record, in the format of `_keys`."""
         given: dict[str, set[str] | None] = {}
         takes_dicts = _last_word(call.func) in _CONSTRUCTS
         positions = getattr(record, "__match_args__", [each.name for each in self._records[record]])
@@ -259,12 +273,13 @@ class Search:
         return isinstance(value, type) and value in self._records
 
     def _is_own(self, module: ModuleType | None) -> bool:
+        """Return whether a module is the user's own, or in the package of one of the records."""
         package = getattr(module, "__name__", "").partition(".")[0]
         return package in self._packages or is_own_file(getattr(module, "__file__", None) or "")
 
 
 def _each_once(waiting: list[tuple[ast.AST, Scope]]) -> Iterator[tuple[ast.AST, Scope]]:
-    """Empty a list that grows meanwhile. An inherited method counts once for each class."""
+    """Pop and yield the items of a list that grows meanwhile, each once; an inherited method once for each class."""
     seen = set()
     while waiting:
         node, scope = waiting.pop()
@@ -293,6 +308,7 @@ def _written_defaults(record: type, name: str) -> list[tuple[Any, Scope]]:
 
 
 def _argument_defaults(function: Any) -> Iterator[tuple[str, ast.AST, Scope]]:
+    """Yield each parameter that has a default, with the expression of that default and its scope."""
     if scope := _body_of(function):
         written = scope.nodes[0].args
         names = written.args + written.kwonlyargs
@@ -311,6 +327,7 @@ def _stored_keys(name: str, scope: Scope) -> Iterator[str]:
 
 
 def _body_of(function: Any) -> Scope | None:
+    """Return the scope of a Python function, without its decorators; None for anything else."""
     function = inspect.unwrap(function) if callable(function) else None
     return scope_of(function) if inspect.isfunction(function) else None
 
@@ -327,4 +344,5 @@ def _varies(called: Any, call: ast.Call) -> bool:
 
 
 def _last_word(node: ast.AST | None) -> str:
+    """Return the last name of a dotted expression, such as ``now`` for ``datetime.now``; empty if it is none."""
     return getattr(node, "attr", "") or getattr(node, "id", "")
