@@ -38,3 +38,12 @@ def test_reload_tells_a_new_warning_but_not_one_that_has_moved(tmp_path: Path) -
     assert len(reload.config.warnings) == 2
     (warning,) = reload.check(running)
     assert warning.startswith(f"{file}: election.timeout_lower_ms: ")
+
+
+def test_reload_notes_a_gateway_that_other_hosts_could_reach(tmp_path: Path) -> None:
+    """The address is reserved for documentation, and only appears in the note."""
+    file = tmp_path / "cluster.yaml"
+    running = config.load(file, text=nodes("a"), env={})
+    file.write_text(nodes("a").replace("id: a,", "id: a, http: 'http://192.0.2.1:8080',"))
+    (note,) = Reload(running, {}).check(running)
+    assert note.startswith("the supervisor runs no gateway for a, since other hosts could reach it; ")

@@ -87,3 +87,9 @@ def test_removed_node_is_shown_as_removed() -> None:
         "n3": "removed",
         "n4": "follower",
     }
+
+
+def test_node_without_an_answer_has_no_role() -> None:
+    node = ManagedNode("n1", lambda _: None, Backoff(0, 0, Random()), hung_after_ms=0, stop_ms=0, log=str)  # type: ignore[arg-type, return-value]
+    rows: Any = describe("c", {"n1": node}, {}, Gateways(None, print, Random(1)))["nodes"]
+    assert [(row["state"], row["role"], row["term"]) for row in rows] == [("stopped", None, None)]

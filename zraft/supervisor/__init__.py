@@ -2,11 +2,15 @@
 
 Code belongs here if it runs in that process, or talks to its control socket. `zraft.cluster.launch` starts it.
 
-* `supervisor`: the event loop, and the order in which nodes stop. `process` spawns a node.
-* `node_state`: when a node is restarted, hung or failed. `gateways`: the same for the gateways of ``--http``.
-* `control`, `commands`: a command such as ``zraft cluster kill`` is a JSON frame, and a generator that carries it out.
-* `status`: who leads, and whether the cluster is ready. `reload`: which edits a restart can apply.
-* `output`, `verdict_lines`, `process_log`: the terminal, the log files, and the record of starts and exits.
+* `supervisor`: the event loop, and the order in which nodes stop.
+* `process`: spawns a node, and reads its output.
+* `node_state`: decides when a node is restarted, hung or failed.
+* `gateways`: runs the gateways of ``--http``. `passed_config` gives them the supervisor's settings.
+* `control`: the socket at which a command such as ``zraft cluster kill`` arrives. `commands` carries it out.
+* `status`: which node leads, and whether the cluster is ready.
+* `reload`: which edits of the configuration a restart can apply.
+* `output`: prints the lines of the nodes, and reads their log files. `verdict_lines` prints changes of the health.
+* `process_log`: the record of the starts and exits of processes.
 * `finishing_job`: the wait for a job with a stop grace.
 * `unlisted_members`: the note on members that are missing from the configuration file.
 

@@ -19,7 +19,7 @@ from zraft.wire.requests import Status
 _ELECTION_MS = 10_000
 """How long a command for the leader or a follower waits until there is one."""
 _ELECTIONS_ALONE = 3
-"""For how many election timeouts the start of one host of several waits for a leader."""
+"""In a cluster on several hosts: for how many election timeouts the start of one host waits for a leader."""
 _ROUND_MS = 300
 """How long a status round waits for slow nodes."""
 _EFFECT_MS = 5_000
@@ -75,7 +75,7 @@ class SupervisedCluster(Protocol):
         """Return the leader, once the cluster is ready."""
 
     def have_answered(self) -> bool:
-        """Return whether the start is past the loading of the nodes."""
+        """Return whether all nodes have started and answered once, or the cluster has been ready."""
 
     def gateway_lines(self) -> tuple[list[str], bool]:
         """Return where the gateways listen, and whether the first one serves or all have failed."""
@@ -94,7 +94,7 @@ class SupervisedCluster(Protocol):
 
     @property
     def survivors(self) -> list[str]:
-        """The processes of scripts that SIGKILL has not ended, once the cluster is down."""
+        """The processes of hooks that SIGKILL has not ended, once the cluster is down."""
 
     def describe(self) -> dict[str, object]:
         """Return the keys of `zraft cluster status --json`, and for each node also its `reason`."""
@@ -111,9 +111,9 @@ class Task:
         """Set once it has failed."""
         self._steps = steps
         self._wait: Wait | None = None
-        """What it waits for; None before the first step."""
+        """What the command waits for; None before the first step."""
         self.deadline_ms = float("-inf")
-        """When it is resumed even though its condition does not hold."""
+        """When the command is resumed even though its condition does not hold."""
 
     @property
     def ended(self) -> bool:
@@ -121,7 +121,7 @@ class Task:
         return self.answer is not None or self.error is not None
 
     def advance(self, now_ms: float) -> None:
-        """Run it until it has to wait."""
+        """Run the command until it ends or has to wait."""
         while not self.ended:
             holds = self._wait is not None and self._wait.condition()
             if self._wait is not None and not holds and now_ms < self.deadline_ms:
@@ -153,7 +153,11 @@ def _status(cluster: SupervisedCluster, request: Request) -> Steps:
 
 
 def _wait(cluster: SupervisedCluster, request: Request) -> Steps:
-    """Wait for a leader. If the other nodes are on hosts that may start later, it is enough that this one runs."""
+    """Wait for a leader.
+
+    If the other nodes are on hosts that may start later, it is enough that the node of this host runs. The wait also
+    ends if a node *stays out*: it takes no part, because a recovery has superseded its data.
+    """
 
     def runs_alone() -> bool:
         return cluster.config.spans_hosts and not cluster.stopping and bool(cluster.statuses_since(since_ms))
@@ -206,7 +210,8 @@ def _down(cluster: SupervisedCluster, request: Request) -> Steps:
 
 def _kill(cluster: SupervisedCluster, request: Request) -> Steps:
     node = yield from _running_node(cluster, request)
-    process, pid = node.process, _pid(node)
+    process = node.process
+    pid = _pid(node)
     node.kill(cluster.now_ms())
     yield from _until(lambda: node.process is not process, _EFFECT_MS, f"{node.id} (pid {pid}) has not exited yet")
     outcome = "it stays stopped" if node.state is State.STOPPED else "restarting"
@@ -229,13 +234,15 @@ def _stop(cluster: SupervisedCluster, request: Request) -> Steps:
 def _bar_job(cluster: SupervisedCluster, request: Request) -> Steps:
     """Keep the nodes from starting the job for `signals.CLUSTER_STOPS_MS`.
 
-    Unlike a shutdown, this leaves their transfers alone: a node never forgets that signal, and some nodes keep running.
+    Unlike a shutdown, this does not tell the nodes to skip their leadership transfer. A node would never forget that
+    signal, and some of these nodes keep running.
     """
     for node in cluster.nodes.values():
-        handles_signal = node.answered and not node.is_ending  # It would kill a node that is starting or exiting.
+        # The signal would kill a node that is starting or exiting.
+        handles_signal = node.answered and not node.is_ending
         if handles_signal:
             node.bar_job()
-    yield from ()
+    yield from ()  # Every command must be a generator, also one that never waits.
     return Answer("")
 
 
@@ -248,7 +255,7 @@ def _start(cluster: SupervisedCluster, request: Request) -> Steps:
     if node.is_ending:
         raise Unavailable(still_stopping(node.id))
     if node.process is not None:
-        return Answer(f"{node.id} is already running (pid {_pid(node)}){_meant(cluster, request, State.STOPPED)}")
+        return Answer(f"{node.id} is already running (pid {_pid(node)}){_role_hint(cluster, request, State.STOPPED)}")
     node.start(cluster.now_ms())
     yield from _until_answered(cluster, node, request)
     return Answer(f"{node.id} started (pid {_pid(node)})")
@@ -273,7 +280,7 @@ def _restart(cluster: SupervisedCluster, request: Request) -> Steps:
 
 
 def _reload(cluster: SupervisedCluster, request: Request) -> Steps:
-    """Read the file again; return which node a restart means, if the request names one, and what changes."""
+    """Read the configuration file again; return what changes, and the name of the node that the request means."""
     node = (yield from _node(cluster, request)).id if request.node else None
     changes, notes = cluster.reload()
     return Answer("", {"node": node, "changes": changes, "notes": notes, "stop_ms": cluster.stop_ms})
@@ -283,7 +290,8 @@ def _pause(cluster: SupervisedCluster, request: Request) -> Steps:
     node = yield from _running_node(cluster, request)
     if node.state is State.PAUSED:
         return Answer(f"{node.id} is already paused")
-    process, pid = node.process, _pid(node)
+    process = node.process
+    pid = _pid(node)
     node.pause()
     yield from _until(
         lambda: node.process is not process or node.was_suspended(),
@@ -298,14 +306,17 @@ def _pause(cluster: SupervisedCluster, request: Request) -> Steps:
 def _resume(cluster: SupervisedCluster, request: Request) -> Steps:
     node = yield from _running_node(cluster, request)
     if node.state is not State.PAUSED:
-        return Answer(f"{node.id} is not paused{_meant(cluster, request, State.PAUSED)}")
+        return Answer(f"{node.id} is not paused{_role_hint(cluster, request, State.PAUSED)}")
     node.resume(cluster.now_ms())
     yield from _until_answered(cluster, node, request)
     return Answer(f"{node.id} (pid {_pid(node)}) resumed")
 
 
-def _meant(cluster: SupervisedCluster, request: Request, state: State) -> str:
-    """Return the nodes in `state` for an answer, if the request has named a role: only a running node has one."""
+def _role_hint(cluster: SupervisedCluster, request: Request, state: State) -> str:
+    """Return a hint that lists the nodes in `state`, if the request has named a role instead of a node.
+
+    Only a running node has a role, so the user may have meant one of these. The text is empty if there is none.
+    """
     found = [name for name, each in cluster.nodes.items() if each.state is state and request.node not in cluster.nodes]
     return f"; {state}, and so without a role: {' '.join(found)}" if found else ""
 
@@ -431,6 +442,7 @@ def _running_node(cluster: SupervisedCluster, request: Request) -> Generator[Wai
 
 
 def _stop_process(cluster: SupervisedCluster, node: ManagedNode) -> Generator[Wait, bool, None]:
+    """Stop a running node cleanly, and wait until its process has exited."""
     process = node.process
     node.stop(cluster.now_ms())
     limit_ms = cluster.stop_ms + node.stop_grace_ms + _EFFECT_MS
@@ -450,6 +462,7 @@ def _until_answered(cluster: SupervisedCluster, node: ManagedNode, request: Requ
 
 
 def _until(condition: Callable[[], bool], timeout_ms: float, error: str) -> Generator[Wait, bool, None]:
+    """Wait until `condition` holds; raise `Unavailable` with the message `error` at the timeout."""
     if not (yield Wait(condition, timeout_ms)):
         raise Unavailable(error)
 

@@ -29,7 +29,7 @@ MESSAGES_MAX = 256
 GRACE_S = 1.0
 """How much longer the client waits for an answer than the supervisor has to carry out the command."""
 STARTING_GRACE_S = 20.0
-"""The same for a supervisor that is still starting: its time begins when it has read the request."""
+"""Replaces `GRACE_S` for a supervisor that is still starting, whose timeout begins only when it reads the request."""
 QUESTIONS = ("status", "wait", "answering", "gateways", "which")
 """The verbs that change nothing."""
 BAR_JOB = "bar-job"
@@ -159,7 +159,11 @@ class ControlServer:
 
 
 def _name_of(config: Config) -> str:
-    """Return two words, of which each identifies a cluster: its file may be copied, and its id edited while it runs."""
+    """Return the addressee of requests to this cluster: its id and the path of its file, as two words.
+
+    A request is accepted if either word matches, because the file may be copied, and the id in it may be edited while
+    the cluster runs.
+    """
     return f"{config.cluster_id:016x} {os.fsencode(os.path.realpath(config.path)).hex()}"
 
 
@@ -191,7 +195,7 @@ class ControlClient:
     def of(cls, config: Config) -> Self:
         """Return a client that only the supervisor of this cluster obeys.
 
-        Two files in one directory name the same socket.
+        That matters because two configuration files in one directory have the same control socket by default.
         """
         endpoint = config.supervisor.control
         return cls(endpoint, _name_of(config), keyring_of(config) if is_tcp(endpoint) else None)
@@ -206,8 +210,8 @@ class ControlClient:
     def ask(self, verb: str, node: NodeId | None = None, *, timeout_s: float, starting: int | None = None) -> Reply:
         """Send a request and wait until it is carried out.
 
-        `starting` is a descriptor that becomes readable when a supervisor exits that was just started, and may not be
-        listening yet. Without it, a supervisor that is not listening is an error at once.
+        Pass `starting` for a supervisor that was just started, and may not be listening yet. It is a descriptor that
+        becomes readable if that supervisor exits. Without it, a supervisor that is not listening is an error at once.
 
         Raises
         ------
@@ -234,9 +238,10 @@ class ControlClient:
             self._socket.send(_encode(request), zmq.NOBLOCK)
 
     def _await(self, request: Request, deadline: float, starting: int | None) -> Reply:
+        """Return the reply to `request`; raise if the supervisor exits, or does not answer by `deadline`."""
         stopped = False
         while (left_s := deadline - time.monotonic()) > 0:
-            if self._watch.renew():  # It has dropped the request, which nobody has got.
+            if self._watch.renew():  # Reconnecting has dropped the request before it was delivered.
                 self._send(request)
             check_keys([self._watch])
             wait_s = min(left_s, RENEW_S if self._watch.failures.is_failing else _CHECK_MS / 1_000)
@@ -261,7 +266,8 @@ class ControlClient:
 def listens(endpoint: str) -> bool:
     """Return whether a process is listening at a control endpoint; a stale socket file does not count."""
     try:
-        scheme, _, address = relocated(endpoint, os.environ).partition("://")  # A monitor may be older than the start.
+        # The socket is located again each time, because a monitor may have started before the supervisor.
+        scheme, _, address = relocated(endpoint, os.environ).partition("://")
         if scheme == "ipc":
             with sockets.socket(sockets.AF_UNIX, sockets.SOCK_STREAM) as probe:
                 probe.settimeout(1)

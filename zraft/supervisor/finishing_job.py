@@ -1,4 +1,8 @@
-"""What the supervisor does for a job with a stop grace: it reports the wait, and stops the job's node first."""
+"""What the supervisor does for a job with a stop grace: it reports the wait, and stops the job's node first.
+
+The *stop grace* is the time that a job gets to finish its work at a planned stop. To *bar* a node is to send it the
+signal that keeps it from starting the job for a few seconds.
+"""
 
 import math
 from collections.abc import Callable, Iterable, Mapping
@@ -20,7 +24,7 @@ _REPORT_EVERY_MS = 10_000
 
 
 class JobFirst:
-    """The first step of a shutdown: stops only the job's node, because its lease needs the quorum of the others.
+    """The first step of a shutdown: stops only the job's node, whose script lease needs a quorum of the others.
 
     If the nodes are the whole cluster, they are told not to start the job. `answered_since` returns whether a node has
     answered a status request that was sent at that time or later.
@@ -38,8 +42,10 @@ class JobFirst:
         self._answered_since = answered_since
         self._is_whole_cluster = is_whole_cluster
         self._began_ms = now_ms
-        self._told_ms: dict[NodeId, float] = {}
+        self._barred_at_ms: dict[NodeId, float] = {}
+        """When each node was last barred from starting the job."""
         self._awaited: set[NodeId] = set()
+        """The nodes with a job to finish that were told to stop."""
 
     def advance(self, now_ms: float) -> bool:
         """Take the next step; return whether the remaining nodes may stop."""
@@ -63,13 +69,13 @@ class JobFirst:
         for node in running:
             if not node.answered:  # The signals would kill a node that is still starting.
                 continue
-            told_ms = self._told_ms.get(node.id)
-            if told_ms is None:
-                self._told_ms[node.id] = now_ms
+            barred_at_ms = self._barred_at_ms.get(node.id)
+            if barred_at_ms is None:
+                self._barred_at_ms[node.id] = now_ms
                 node.bar_job()
                 node.skip_transfer()
-            elif now_ms >= told_ms + REPEAT_BAR_MS and not node.is_ending:
-                self._told_ms[node.id] = now_ms
+            elif now_ms >= barred_at_ms + REPEAT_BAR_MS and not node.is_ending:
+                self._barred_at_ms[node.id] = now_ms
                 node.bar_job()
 
 
@@ -81,7 +87,7 @@ class FinishingLines:
         self._said_at_ms = -math.inf
 
     def look(self, node: NodeId, finishing: Finishing | None, now_ms: float) -> None:
-        """Take in what a node reports."""
+        """Print a line if `node` reports that its job is finishing, and a line is due."""
         if finishing is None or finishing.elapsed_ms < _FIRST_REPORT_MS:
             return
         if now_ms - self._said_at_ms >= _REPORT_EVERY_MS:

@@ -29,6 +29,7 @@ from zraft.system import ports
 from zraft.system.descriptors import is_readable
 
 BACKOFF_MS = 200.0, 10_000.0
+"""The shortest and the longest delay before a gateway is restarted."""
 REFUSED_MS = 60_000.0
 """Delay after an error that only the user can fix. Each start takes a second of processor time."""
 PACKAGES = (
@@ -44,7 +45,7 @@ PACKAGES = (
 )
 """The packages of the extra ``gateway`` without which a gateway cannot start."""
 SERVING = "gateway: "
-"""How the line begins that a gateway prints once it serves."""
+"""The beginning of the line that a gateway prints once it serves."""
 OPEN_EVERY_S = 0.1
 """How often to try whether a gateway accepts connections."""
 OPEN_MS = 30_000
@@ -52,7 +53,7 @@ OPEN_MS = 30_000
 _UNUSED_SECTIONS = ("hooks", "storage", "supervisor")
 """A change of these is no reason to restart a gateway."""
 STEADY_MS = 10_000
-"""After this long, a gateway that ends is started again without a longer delay."""
+"""After a gateway has run for this long, its backoff starts from the shortest delay again."""
 
 
 class GatewayState(StrEnum):
@@ -82,6 +83,7 @@ class _Gateway:
         self.is_open = False
         """Whether its port takes connections, also if they have to wait."""
         self.serves = False
+        """Whether its process has printed the `SERVING` line."""
         self.backoff = Backoff(*BACKOFF_MS, random)
         self.failure = ""
         """Why it last went down."""
@@ -124,11 +126,11 @@ class Gateways:
         for name in self._gateways.keys() - wanted.keys():
             self._end(self._gateways.pop(name))
         for name, node in wanted.items():
-            each = self._gateways.setdefault(name, _Gateway(node, self._random))
-            if each.listener is not None and each.node.http != node.http:
-                each.close_listener()
-                each = self._gateways[name] = _Gateway(node, self._random)
-            each.node = node
+            gateway = self._gateways.setdefault(name, _Gateway(node, self._random))
+            if gateway.listener is not None and gateway.node.http != node.http:
+                gateway.close_listener()
+                gateway = self._gateways[name] = _Gateway(node, self._random)
+            gateway.node = node
 
     def note_changes(self, keys: Iterable[str]) -> None:
         """Remember that the gateways run with old values of these settings."""
@@ -138,10 +140,10 @@ class Gateways:
 
     def renew(self, node: NodeId) -> None:
         """Restart the gateway of a node, if it has old settings."""
-        each = self._gateways.get(node)
-        if each is not None and each.is_outdated and each.listener is None:
-            each.start_at_ms = None if each.process else 0.0
-            self._end(each)
+        gateway = self._gateways.get(node)
+        if gateway is not None and gateway.is_outdated and gateway.listener is None:
+            gateway.start_at_ms = None if gateway.process else 0.0
+            self._end(gateway)
 
     @property
     def deadline_ms(self) -> float:
@@ -156,7 +158,7 @@ class Gateways:
 
     @property
     def is_settled(self) -> bool:
-        """Whether a gateway serves, or all have failed that do not wait for a client."""
+        """Whether the start is over: one gateway serves, or all that were started have failed."""
         gateways = [each for each in self._gateways.values() if each.state is not GatewayState.WAITING]
         return any(each.serves for each in gateways) or all(each.failure for each in gateways)
 
@@ -167,10 +169,13 @@ class Gateways:
 
     def describe(self, node: NodeId) -> dict[str, str]:
         """Return the state of a node's gateway and why it is down, for its row in the status; empty if it has none."""
-        each = self._gateways.get(node)
-        if each is None:
+        gateway = self._gateways.get(node)
+        if gateway is None:
             return {}
-        return {"gateway": each.state.value, "gateway_reason": each.failure if each.state is GatewayState.DOWN else ""}
+        return {
+            "gateway": gateway.state.value,
+            "gateway_reason": gateway.failure if gateway.state is GatewayState.DOWN else "",
+        }
 
     def lines(self) -> list[str]:
         """Return where the gateways listen, which are still starting, and which are down."""
@@ -187,42 +192,45 @@ class Gateways:
         """Listen on the ports of new gateways, and start those that are due or have a client."""
         if self._is_stopping:
             return
-        for position, each in enumerate(self._gateways.values()):
-            if each.is_new:
-                self._listen(each, waits_for_client=position > 0)
-        for each in self._gateways.values():
-            is_due = each.start_at_ms is not None and now_ms >= each.start_at_ms
-            has_client = each.listener is not None and is_readable(each.listener.fileno(), 0)
+        for position, gateway in enumerate(self._gateways.values()):
+            if gateway.is_new:
+                self._listen(gateway, waits_for_client=position > 0)
+        for gateway in self._gateways.values():
+            is_due = gateway.start_at_ms is not None and now_ms >= gateway.start_at_ms
+            has_client = gateway.listener is not None and is_readable(gateway.listener.fileno(), 0)
             if is_due or has_client:
-                self._start(each, now_ms)
+                self._start(gateway, now_ms)
 
-    def _listen(self, each: _Gateway, *, waits_for_client: bool) -> None:
-        each.is_new = False
+    def _listen(self, gateway: _Gateway, *, waits_for_client: bool) -> None:
+        """Open the port of a new gateway. With `waits_for_client`, only a connection starts the gateway."""
+        gateway.is_new = False
         try:
-            each.listener = ports.listen(*_place(each.node))
+            gateway.listener = ports.listen(*_host_and_port(gateway.node))
         except OSError:
             return  # The gateway is started at once. It tries the port itself, and says why that fails.
-        each.is_open = True
+        gateway.is_open = True
         if waits_for_client:
-            each.start_at_ms = None
+            gateway.start_at_ms = None
 
-    def _start(self, each: _Gateway, now_ms: float) -> None:
+    def _start(self, gateway: _Gateway, now_ms: float) -> None:
         try:
-            each.process = self._spawn(each.node.id, None if each.listener is None else each.listener.fileno())
-            each.start_at_ms = None
-            each.started_ms = now_ms
-            each.is_outdated = False
+            gateway.process = self._spawn(
+                gateway.node.id, None if gateway.listener is None else gateway.listener.fileno()
+            )
+            gateway.start_at_ms = None
+            gateway.started_ms = now_ms
+            gateway.is_outdated = False
         except OSError as error:
-            each.is_open = False
-            self._wait(each, now_ms, f"cannot be started: {error.strerror}")
-        each.close_listener()  # The port of a gateway that is down must refuse clients, so that they try another.
+            gateway.is_open = False
+            self._back_off(gateway, now_ms, f"cannot be started: {error.strerror}")
+        gateway.close_listener()  # The port of a gateway that is down must refuse clients, so that they try another.
 
     def handle_output(self, node: NodeId, line: str) -> None:
         """Take in a line that the gateway of a node has printed."""
-        each = self._gateways.get(node)
-        if each is not None and each.process is not None and line.startswith(SERVING):
-            each.serves = True
-            each.is_open = True
+        gateway = self._gateways.get(node)
+        if gateway is not None and gateway.process is not None and line.startswith(SERVING):
+            gateway.serves = True
+            gateway.is_open = True
 
     def process_of(self, pid: int) -> NodeProcess | None:
         """Return the running gateway with this process id; None if it is none."""
@@ -230,24 +238,24 @@ class Gateways:
         return next((process for process in running if process.pid == pid), None)
 
     def handle_exit(self, process: NodeProcess, now_ms: float) -> None:
-        """Decide when to start a gateway again whose process has ended and was reaped."""
-        each = next(each for each in self._gateways.values() if each.process is process)
-        each.process = None
-        each.serves = False
-        each.is_open = False
+        """Schedule the restart of a gateway whose process has exited and was reaped."""
+        gateway = next(gateway for gateway in self._gateways.values() if gateway.process is process)
+        gateway.process = None
+        gateway.serves = False
+        gateway.is_open = False
         if self._is_stopping:
             return
-        if each.is_outdated:
-            each.start_at_ms = now_ms
+        if gateway.is_outdated:
+            gateway.start_at_ms = now_ms
             return
         assert process.returncode is not None, "only a reaped process has ended"
         reason = describe_exit(process.returncode, process.last_error)
-        if process.returncode == ConfigError.exit_code:  # Such as a port in use: only the user can end that.
-            self._wait(each, now_ms, reason, REFUSED_MS)
+        if process.returncode == ConfigError.exit_code:  # Such as a port in use: only the user can fix that.
+            self._back_off(gateway, now_ms, reason, REFUSED_MS)
             return
-        if now_ms - each.started_ms >= STEADY_MS:
-            each.backoff.reset()
-        self._wait(each, now_ms, reason)
+        if now_ms - gateway.started_ms >= STEADY_MS:
+            gateway.backoff.reset()
+        self._back_off(gateway, now_ms, reason)
 
     def stop(self) -> None:
         """End all gateways, for good."""
@@ -255,16 +263,17 @@ class Gateways:
         for each in self._gateways.values():
             self._end(each)
 
-    def _wait(self, each: _Gateway, now_ms: float, reason: str, delay_ms: float | None = None) -> None:
-        delay_ms = delay_ms or each.backoff.next_delay_ms()
-        each.start_at_ms = now_ms + delay_ms
-        each.failure = reason
-        self._log(f"the gateway of {each.node.id} is down ({reason}); starting it again in {delay_ms / 1_000:.1f} s")
+    def _back_off(self, gateway: _Gateway, now_ms: float, reason: str, delay_ms: float | None = None) -> None:
+        """Log that a gateway is down, and schedule its next start."""
+        delay_ms = delay_ms or gateway.backoff.next_delay_ms()
+        gateway.start_at_ms = now_ms + delay_ms
+        gateway.failure = reason
+        self._log(f"the gateway of {gateway.node.id} is down ({reason}); starting it again in {delay_ms / 1_000:.1f} s")
 
-    def _end(self, each: _Gateway) -> None:
-        each.close_listener()
-        if each.process is not None:
-            each.process.signal(signal.SIGTERM)
+    def _end(self, gateway: _Gateway) -> None:
+        gateway.close_listener()
+        if gateway.process is not None:
+            gateway.process.signal(signal.SIGTERM)
 
 
 class Announcement:
@@ -292,33 +301,36 @@ class Announcement:
 def supervised(nodes: Iterable[Node]) -> list[Node]:
     """Return the nodes whose gateways the supervisor runs.
 
-    It has no certificates or users, so the operator runs all others.
+    The supervisor has no certificates or users to give them, so the operator runs all others.
     """
     return [node for node in nodes if node.http and not has_own_gateway(node)]
 
 
 def describe_unsupervised(config: Config) -> tuple[str, ...]:
-    """Return a note if gateways in plain HTTP are left to the operator; one with TLS obviously is."""
+    """Return a note on the plain HTTP gateways that the operator must run. For one with TLS, that is obvious."""
     own = supervised(config.nodes)
     left = [node.id for node in config.nodes if node.http and node.http.startswith("http:") and node not in own]
+    if not left:
+        return ()
     advice = "run zraft gateway yourself, or its unit: zraft service unit --gateway"
-    return (f"the supervisor runs no gateway for {' '.join(left)}, since other hosts could reach it; {advice}",) * bool(
-        left
-    )
+    return (f"the supervisor runs no gateway for {' '.join(left)}, since other hosts could reach it; {advice}",)
 
 
 def wait_until_open(config: Config, timeout_s: float) -> None:
-    """Wait until all gateways of the supervisor accept connections, or the time is over. It starts waiting ones."""
+    """Wait until all gateways of the supervisor accept connections, or the time is over.
+
+    This connects to their ports, so it also starts the gateways that wait for a client.
+    """
     until = time.monotonic() + timeout_s
     while not all(map(_is_open, supervised(config.nodes))) and time.monotonic() < until:
         time.sleep(OPEN_EVERY_S)  # Nothing tells when another process begins to listen.
 
 
 def _is_open(node: Node) -> bool:
-    return ports.answers(*_place(node))
+    return ports.answers(*_host_and_port(node))
 
 
-def _place(node: Node) -> tuple[str, int]:
+def _host_and_port(node: Node) -> tuple[str, int]:
     assert node.http is not None, f"{node.id} has no gateway"
     return host_of(node.http), int(node.http.rpartition(":")[2])
 
@@ -345,9 +357,16 @@ def addresses(config: Config, waiting: Collection[NodeId]) -> list[str]:
 
 
 def _address_lines(opened: Iterable[Node], starting: Iterable[Node]) -> list[str]:
-    found, later = ("  ".join(f"{node.http} ({node.id})" for node in nodes) for nodes in (opened, starting))
-    lines = found and f"http: {found}", later and f"gateways are still starting, and will listen at {later}"
-    return [*filter(None, lines)]
+    lines = []
+    if listening := _urls(opened):
+        lines.append(f"http: {listening}")
+    if later := _urls(starting):
+        lines.append(f"gateways are still starting, and will listen at {later}")
+    return lines
+
+
+def _urls(nodes: Iterable[Node]) -> str:
+    return "  ".join(f"{node.http} ({node.id})" for node in nodes)
 
 
 def how_to_install() -> str:
@@ -373,7 +392,7 @@ def check_gateways(config: Config) -> None:
             raise ConfigError(f"the gateways need {name}; {how_to_install()}")
     taken: dict[str | None, NodeId] = {}
     for node in nodes:
-        host, port = _place(node)
+        host, port = _host_and_port(node)
         if (other := taken.setdefault(node.http, node.id)) != node.id:
             raise ConfigError(f"{node.http}: {other} and {node.id} have this http endpoint; give each its own")
         if not ports.is_free(host, 0):

@@ -26,10 +26,11 @@ from zraft.wire.scriptlease import Finishing, RunState, ScriptRun
 NOT_RESTARTED = " failed and will not be restarted: "
 """In the log line about a failed node, between its name and the reason."""
 _FULL_DISK = "No space left on device"
-"""By this text, nodes of version 0.1.0 show that their disk is full. Newer ones have an exit code for what may pass."""
+"""How a node of version 0.1.0 reports a full disk. Newer nodes exit with `TRY_AGAIN` after a temporary error."""
 _LONG_CALL_MS = 100
 """A shorter call of a user's machine does not explain why a node is silent."""
 _NO_RETRY = (ConfigError.exit_code, StorageError.exit_code, UNFIT_MACHINE)
+"""The exit codes of errors that a restart does not fix."""
 
 
 class State(StrEnum):
@@ -109,7 +110,7 @@ class ManagedNode:
         self.process: Process | None = None
         """The running process; None between an exit and the next start."""
         self.health = Health(0)
-        """Of that process, or of the last one."""
+        """The health of the running process, or else of the last one."""
         self.restarts = 0
         """Number of restarts; a start after `stop` does not count."""
         self.reason = ""
@@ -128,7 +129,7 @@ class ManagedNode:
         self._has_served = False
         """Whether any process of this node has answered.
 
-        So its configuration was right once, and an error in it may pass.
+        If so, its configuration was valid once, and a later configuration error may be temporary.
         """
         self._start_at_ms: float | None = None
         """When the back-off ends; None in every other state."""
@@ -159,6 +160,7 @@ class ManagedNode:
 
     @property
     def _run(self) -> ScriptRun | None:
+        """The run of the job that the running process has last reported, if any."""
         status = self.health.status
         return None if self.process is None or status is None else status.script
 
@@ -174,14 +176,14 @@ class ManagedNode:
 
     @property
     def is_in_long_stop(self) -> bool:
-        """Whether a process with a stop grace was told to stop."""
+        """Whether the process was told to stop or restart, and may take long because it has a stop grace."""
         return bool(self.stop_grace_ms) and self._ending in (_Ending.STOP, _Ending.RESTART)
 
     @property
     def lacks_machine(self) -> bool:
         """Whether the node has failed because a state machine is missing or unfit.
 
-        The other nodes of this host have the same class.
+        The other nodes of this host load the same class, so they will fail too.
         """
         return self.state is State.FAILED and self.exit_code == UNFIT_MACHINE
 
@@ -208,7 +210,8 @@ class ManagedNode:
     def set_limits(self, limits: Supervisor, stop_ms: float, stop_grace_ms: int = 0) -> None:
         """Set the times for the next process."""
         self._stop_grace_ms = stop_grace_ms
-        self._backoff.lower_ms, self._backoff.upper_ms = limits.backoff_lower_ms, limits.backoff_upper_ms
+        self._backoff.lower_ms = limits.backoff_lower_ms
+        self._backoff.upper_ms = limits.backoff_upper_ms
         self._hung_after_ms = limits.hung_after_ms
         self.stop_ms = stop_ms
 
@@ -228,7 +231,11 @@ class ManagedNode:
         self._record("started", f"restart {self.restarts}" if is_restart else "")
 
     def kill(self, now_ms: float) -> None:
-        """Send SIGKILL; the node is restarted after the shortest delay. A long stop is only cut short."""
+        """Send SIGKILL; the node is restarted after the shortest delay.
+
+        If the node `is_in_long_stop`, this only cuts that stop short: the node then stays stopped, or restarts, as
+        planned.
+        """
         planned = self._ending if self.is_in_long_stop else None
         self._end(planned or _Ending.KILL, signal.SIGKILL, now_ms)
 
@@ -323,13 +330,16 @@ class ManagedNode:
         self._ending = None
         self._kill_at_ms = None
         self._has_served |= self.health.status is not None
-        passes = ending is None and self._may_pass(code, error)
-        gives_up = ending is None and code in _NO_RETRY and not passes
-        self._record(
-            "failed" if gives_up else "stopped" if ending is _Ending.STOP else "ended",
-            _ENDINGS[ending] if ending else describe_exit(code, error),
-            is_planned=ending is _Ending.RESTART,
-        )
+        is_temporary = ending is None and self._is_temporary(code, error)
+        gives_up = ending is None and code in _NO_RETRY and not is_temporary
+        if gives_up:
+            what = "failed"
+        elif ending is _Ending.STOP:
+            what = "stopped"
+        else:
+            what = "ended"
+        why = _ENDINGS[ending] if ending else describe_exit(code, error)
+        self._record(what, why, is_planned=ending is _Ending.RESTART)
         if self.health.steady:
             self._backoff.reset()
         if ending is _Ending.STOP:
@@ -340,15 +350,16 @@ class ManagedNode:
             self.start(now_ms, is_restart=True)
         elif ending is _Ending.KILL:
             self._back_off(now_ms, self._backoff.lower_ms, "killed by command")
-        elif passes:
+        elif is_temporary:
             self._back_off(now_ms, self._backoff.upper_ms, error or f"exit code {code}")
         elif gives_up:
-            self.state, self.reason = State.FAILED, error or f"exit code {code}"
+            self.state = State.FAILED
+            self.reason = error or f"exit code {code}"
             self._log(f"{self.id}{NOT_RESTARTED}{self.reason}")
         else:
             self._back_off(now_ms, self._backoff.next_delay_ms(), "hung" if ending else describe_exit(code, error))
 
-    def _may_pass(self, code: int, error: str) -> bool:
+    def _is_temporary(self, code: int, error: str) -> bool:
         """Return whether the cause of an exit, such as a missing address, may go away without a change of the data."""
         if code == ConfigError.exit_code and self._has_served:
             return True
@@ -361,6 +372,7 @@ class ManagedNode:
         self._log(f"{self.id} is down ({reason}); restarting in {delay_ms / 1_000:.1f} s")
 
     def _end(self, ending: _Ending, number: int, now_ms: float) -> None:
+        """Send the signal `number` to end the process, and record why for `handle_exit`."""
         assert self.process is not None, f"{self.id} is not running"
         is_repeated = number == signal.SIGTERM and self.is_in_long_stop  # A second signal would cut the stop short.
         self._ending = ending
@@ -426,7 +438,7 @@ class Health:
         self.steady = self.steady or now_ms - self._healthy_since_ms >= STEADY_MS
 
     def reset_timeout(self, now_ms: float) -> None:
-        """Start the time to `hung_at_ms` again: the node was paused, or the supervisor itself did not run."""
+        """Restart the timer of `hung_at_ms`, as when the node was paused, or the supervisor itself did not run."""
         self._timeout_from_ms = max(self._timeout_from_ms, now_ms)
 
     def hung_at_ms(self, limit_ms: float) -> float:

@@ -59,7 +59,7 @@ class Prefixer:
         return f"{clock} {self._head(name)} {one_line(text)}\n"
 
     def script_line(self, name: str, printed: echo.Printed) -> str:
-        """Return a line of a script. A handover takes less than a second, so the time has milliseconds."""
+        """Format a line of a hook's output. A handover takes less than a second, so the time has milliseconds."""
         line = self.head(name) + one_line(printed.text)
         if printed.is_late:
             line += f"  (while {name} was down)"
@@ -99,7 +99,7 @@ class Printer:
             self._log_line(name, printed.text)
 
     def _leader_line(self, leads: echo.Leads) -> None:
-        """Name each leader once, although all nodes tell of it. The line of `ready` names the first one."""
+        """Announce each leader once, although all nodes report it. The line of `ready` names the first one."""
         if leads.term > self._term and self._is_ready:
             self.event(f"{leads.node} was elected leader in term {leads.term}")
         self._term = max(self._term, leads.term)
@@ -109,7 +109,7 @@ class Printer:
         self.line(OWN_NAME, text)
 
     def progress(self, text: str) -> None:
-        """Take in how far the start has come; among the logs of the nodes, that needs no line."""
+        """Ignore a line about the progress of the start, since the logs of the nodes show that already."""
 
     def plain(self, text: str) -> None:
         """Print a line without a prefix."""
@@ -121,7 +121,7 @@ class Printer:
         self.plain(text)
 
     def signalled(self) -> None:
-        """Take in that a signal stops the cluster."""
+        """Note that a signal is stopping the cluster. Only a subclass needs to know."""
 
     def close(self, timeout_s: float) -> None:
         """Write the waiting lines, for at most `timeout_s`."""
@@ -158,19 +158,19 @@ class BriefPrinter(Printer):
 class QuietPrinter(Printer):
     """Prints only what ``zraft monitor --brief`` does not, for a screen that shows both."""
 
-    _is_alone = False
+    _is_monitor_gone = False
 
     def _log_line(self, name: str, text: str) -> None:
         if name == OWN_NAME:
             self.plain(one_line(text))
 
     def _script_line(self, name: str, printed: echo.Printed) -> None:
-        if self._is_alone:
+        if self._is_monitor_gone:
             self.plain(self._prefixer.script_line(name, printed))
 
     def signalled(self) -> None:
-        """Print the output of scripts from now on: the monitor has got the same signal, and exits at once."""
-        self._is_alone = True
+        """Print the output of hooks from now on: the monitor has got the same signal, and exits at once."""
+        self._is_monitor_gone = True
 
     def event(self, text: str) -> None:
         """Print a failure of the start. The monitor may start too late for it, or be ended before it prints."""
@@ -189,14 +189,14 @@ FOLLOW_S = 0.1
 _TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d+)?")
 _HOOK = re.compile(r"hook (?P<run>\w+ #\d+) (?:\| (?P<output>.*)|started(?P<start>: bundled script)?)")
 _TIME_WITHIN = 200
-"""The time of a line is searched in so many characters."""
+"""How many characters at the beginning of a line are searched for its time."""
 
 
 class LogLine(NamedTuple):
     """One line of a log file."""
 
     time: str
-    """As sortable text. A line without a time, as in a traceback, has that of the line before."""
+    """The time, as sortable text. A line without a time, as in a traceback, has that of the line before."""
     node: NodeId
     text: str
 
@@ -272,9 +272,10 @@ class LogFile:
 
 
 class ScriptLog(LogFile):
-    """The output of the user's scripts in a log file, which is text or JSON; see `replica.log_text.hook_line`."""
+    """The output of the user's hooks in a log file, which is text or JSON; see `replica.log_text.hook_line`."""
 
     _bundled_run = ""
+    """The current run, such as ``leader #3``, if its hook comes with zraft. Its output is left out."""
 
     def _lines(self, data: bytes) -> list[LogLine]:
         found = []
@@ -289,6 +290,7 @@ class ScriptLog(LogFile):
 
 
 def _message(text: str) -> str:
+    """Return the message of a log line, which is text or JSON."""
     if not text.startswith("{"):
         return "".join(text.split(maxsplit=5)[5:])  # After time, level, node, role and term.
     try:

@@ -79,7 +79,8 @@ class NodeProcess:
     def last_error(self) -> str:
         """The newest line on standard error that starts with ``zraft: ``, else the newest line."""
         errors = [line for line in self._error_lines if line.startswith(_ERROR_PREFIX)]
-        return (errors or list(self._error_lines) or [""])[-1].removeprefix(_ERROR_PREFIX)
+        candidates = errors or list(self._error_lines) or [""]
+        return candidates[-1].removeprefix(_ERROR_PREFIX)
 
     def signal(self, number: int) -> None:
         """Send it a signal; without effect once it is reaped."""
@@ -97,7 +98,7 @@ class NodeProcess:
         return call_record.CallState() if self._record is None else call_record.read(self._record)
 
     def changed(self, status: int) -> None:
-        """Take in what `changed_children` has said of it: it has exited, or was suspended or continued."""
+        """Record a wait status from `changed_children`: the process has exited, or was suspended or continued."""
         self._is_suspended = os.WIFSTOPPED(status)
         if os.WIFEXITED(status) or os.WIFSIGNALED(status):
             self._popen.returncode = os.waitstatus_to_exitcode(status)

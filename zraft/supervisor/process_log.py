@@ -1,9 +1,11 @@
 """The supervisor's record of what happened to the processes of its nodes: started, ended and why, paused, resumed.
 
-A node that is killed cannot record that itself. If the supervisor is killed, or its host loses power, the next one
-records that: the time of the file, which is set every few seconds, tells when. The file has the same lines as the event
-files of nodes, with events of the kind ``process``. A thread writes it, so that a slow disk does not hold up the
-supervisor. The newest 16 to 32 MiB are kept.
+A node that is killed cannot record that itself. If the supervisor is killed too, or its host loses power, the next
+supervisor records the end of the nodes. It takes the time from the modification time of the file, which a running
+supervisor updates every few seconds.
+
+The file has the same format as the event files of nodes, with events of the kind ``process``. A thread writes it, so
+that a slow disk does not hold up the supervisor. The newest 16 to 32 MiB are kept.
 """
 
 import os
@@ -29,7 +31,9 @@ from zraft.wire.events import Event
 NAME = "supervisor.events"
 """Name of the file in the directory of the logs."""
 LOST = "killed with the supervisor, or by a power failure"
+"""The reason that is recorded for an exit that no supervisor has seen."""
 MARK_EVERY_S = 5.0
+"""How often the modification time of the file is updated."""
 _CLOSE_S = 2.0
 
 
@@ -64,7 +68,7 @@ class ProcessLog:
         self._marking.start()
 
     def _mark(self, path: Path) -> None:
-        """Set the time of the file again and again, in a thread of its own, because a disk may not respond."""
+        """Keep updating the modification time of the file. This has its own thread, because a disk may hang."""
         while not self._closed.wait(MARK_EVERY_S):
             with suppress(OSError):
                 os.utime(path)
@@ -83,7 +87,7 @@ class ProcessLog:
         self._writer.write(events.as_json(event) + b"\n")
 
     def close(self) -> None:
-        """Write what waits, and close the file."""
+        """Write the queued events, and close the file."""
         self._closed.set()
         self._writer.close(_CLOSE_S)
 

@@ -17,9 +17,9 @@ from zraft.job.checking.shellcheck import check_commands
 from zraft.job.checking.startcheck import check_hooks, with_bundled
 from zraft.supervisor.gateways import check_gateways, describe_unsupervised
 
-_AGAIN = "zraft cluster down, then zraft cluster up"
+_DOWN_AND_UP = "zraft cluster down, then zraft cluster up"
 _KEPT_BY_SUPERVISOR = ("supervisor.control", "log.directory", "storage.directory", "security.secret_file")
-"""The supervisor has opened these, or a file in them."""
+"""The settings whose change needs a new supervisor, because it has opened these paths, or a file in them."""
 
 
 def load_supervised(file: Path, environment: Mapping[str, str], text: str | None = None) -> Config:
@@ -34,7 +34,7 @@ def load_supervised(file: Path, environment: Mapping[str, str], text: str | None
 
 
 def check_scripts(settings: Config, flags: Mapping[str, str] = {}) -> list[str]:
-    """Return the warnings about the scripts; raise `ConfigError` if a node could not run one.
+    """Return the warnings about the hooks; raise `ConfigError` if a node could not run one.
 
     `flags` is as for `check_commands`.
     """
@@ -86,30 +86,36 @@ class Reload:
         return [*warnings, *describe_unsupervised(moved), *self._unapplied(started)]
 
     def _obstacles(self) -> Iterator[tuple[str, str]]:
-        new, old = self.config, self._running
+        """Yield the key of each edit that forbids a restart, with the reason and the fix."""
+        new = self.config
+        old = self._running
         if new.cluster_id != old.cluster_id:
             key = "cluster.id" if "cluster.id" in self.changes else "cluster.name"
-            fix = f'set cluster.id: "{old.cluster_id:016x}", or start a new cluster: {_AGAIN} with another directory'
+            fix = (
+                f'set cluster.id: "{old.cluster_id:016x}", or start a new cluster: {_DOWN_AND_UP} with another'
+                " directory"
+            )
             yield key, f"the data belongs to the cluster {old.cluster_id:016x}; {fix}"
         if any(old.data_directory(each.id).exists() and not new.data_directory(each.id).exists() for each in old.nodes):
             fix = f"run zraft cluster down, move {old.storage.directory} there, and run zraft cluster up"
             yield "storage.directory", f"the nodes would start without their data; {fix}"
         if (new.security.secret_file is None) != (old.security.secret_file is None):
-            yield "security.secret_file", f"nodes with and without a secret cannot reach each other; run {_AGAIN}"
+            yield "security.secret_file", f"nodes with and without a secret cannot reach each other; run {_DOWN_AND_UP}"
         if new.security.key is not None and new.security.secret_file is None:
             yield "security.key", "is for clients; remove it, and write their files with zraft key create"
         if new.spans_hosts != old.spans_hosts:
-            yield "membership.file", f"changes the kind of the cluster; undo the edit, or run {_AGAIN}"
+            yield "membership.file", f"changes the kind of the cluster; undo the edit, or run {_DOWN_AND_UP}"
         for name in sorted({each.id for each in old.nodes} - {each.id for each in new.nodes}):
             yield (
                 f"nodes.{name}",
-                f"is no longer in the file; put it back, and run zraft cluster remove {name}; or run {_AGAIN}",
+                f"is no longer in the file; put it back, and run zraft cluster remove {name}; or run {_DOWN_AND_UP}",
             )
 
     def _unapplied(self, started: Config) -> Iterator[str]:
+        """Yield a note for each edit since `started` that a restart of the nodes does not apply."""
         for key, old, _ in differences(settings_of(started), settings_of(self.config)):
             if key in _KEPT_BY_SUPERVISOR:
-                yield f"{key}: the supervisor itself keeps {old}; to apply the file: {_AGAIN}"
+                yield f"{key}: the supervisor itself keeps {old}; to apply the file: {_DOWN_AND_UP}"
         for node in self._written.nodes:
             if node not in self.config.nodes:
                 yield (
@@ -120,4 +126,4 @@ class Reload:
         if env_file is not None and Path(env_file).is_file():
             variables = config.read_env_file(env_file).items()
             if names := ", ".join(name for name, value in variables if self._environment.get(name) != value):
-                yield f"{env_file} has other values for {names}; to apply them: {_AGAIN} --env-file {env_file}"
+                yield f"{env_file} has other values for {names}; to apply them: {_DOWN_AND_UP} --env-file {env_file}"

@@ -1,4 +1,4 @@
-"""Polls the nodes for their status in the loop of the supervisor, and derives who leads and what is wrong."""
+"""Polls the nodes for their status in the loop of the supervisor, and derives which node leads and what is wrong."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -18,7 +18,10 @@ from zraft.wire.voters import unregistered_voters
 STALE_MS = 3_000
 """An older answer says nothing about the present."""
 _RESEND_MS = 1_000
-"""After so long a request counts as lost. So few requests pile up at a suspended node, and none at a restarted one."""
+"""After this long, a request counts as lost and is sent again.
+
+Because of this wait, only a few requests pile up at a suspended node, and none at a restarted one.
+"""
 
 Nodes = Mapping[NodeId, ManagedNode]
 
@@ -96,7 +99,7 @@ class _Connection:
     def __init__(self, channel: Channel, due_ms: float) -> None:
         self.channel = channel
         self.request_id: int | None = None
-        """Of the newest request; None if there was no connection for it."""
+        """The id of the newest request; None if there was no connection to send it on."""
         self.sent_ms: float | None = None
         """When the newest request was sent; None once it is answered."""
         self.answered_ms = float("-inf")
@@ -148,7 +151,7 @@ def followed_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected 
 
 
 def own_diagnosis(own: Status) -> str:
-    """Return what the node of this host waits for, or who leads."""
+    """Return what the node of this host waits for, or which node leads. For a cluster on several hosts."""
     if own.leader is not None and not own.last_index:
         return f"{own.node} is running without data; if it has lost them: zraft member replace {own.node}"
     if own.leader is not None:
@@ -198,18 +201,26 @@ def describe(cluster: str, nodes: Nodes, statuses: Mapping[NodeId, Status], gate
 
 
 def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dict[str, object]:
+    """Return the row of one node. `status` is its recent answer, and `leader` that of the leader, if there are any."""
     last = node.health.status if node.process else None
     if leader is None and status is not None and status.leader is None:
         leader = status  # The leader may be on another host.
     finishing = status.script.finishing if status and status.script else None
     long_stop = {"stop_grace_ms": node.stop_grace_ms, "finishing": finishing} if node.stop_grace_ms else {}
+    role: str | None
+    if status is None:
+        role = None
+    elif is_removed(status, [leader]):
+        role = "removed"
+    else:
+        role = status.role
     return {
         "node": node.id,
         "pid": node.process.pid if node.process else None,
         "guard_pid": last.guard_pid if last else None,
         "state": node.state.value,
         "restarts": node.restarts,
-        "role": "removed" if status and is_removed(status, [leader]) else status.role if status else None,
+        "role": role,
         "term": status.term if status else None,
         "reason": node.reason,
         **long_stop,
@@ -219,11 +230,12 @@ def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dic
 def electing_line(config: Config) -> str:
     """Return the progress of a start once the nodes of this host answer."""
     count = len(config.nodes)
-    return f"{f'all {count} nodes started' if count > 1 else f'{config.nodes[0].id} started'}; waiting for a leader ..."
+    started = f"all {count} nodes started" if count > 1 else f"{config.nodes[0].id} started"
+    return f"{started}; waiting for a leader ..."
 
 
 def ready_text(config: Config, found: Elected, seconds: float) -> str:
-    """Return the line that says that the nodes of a configuration are ready, whether they are all or not."""
+    """Return the line that says that the cluster is ready, whether it is on one host or on several."""
     if config.spans_hosts:
         return (
             f"cluster ready: {found.leader} is the leader in term {found.term}"
@@ -233,12 +245,12 @@ def ready_text(config: Config, found: Elected, seconds: float) -> str:
 
 
 def ready_line(found: Elected, total: int, seconds: float) -> str:
-    """Return the line that says who leads, such as ``cluster ready: n3 is the leader in term 1 (5 nodes, 1.2 s)``."""
+    """Return the line that names the leader, such as ``cluster ready: n3 is the leader in term 1 (5 nodes, 1.2 s)``."""
     return ready_line_with(found, total, f"{seconds:.1f} s")
 
 
 def ready_line_with(found: Elected, total: int, remark: str) -> str:
-    """Return the same line with `remark` in place of the time."""
+    """Return the text of `ready_line`, with `remark` in place of the time."""
     count = f"{total} nodes" if len(found.agreeing) == total else f"{len(found.agreeing)} of {total} nodes"
     if total == 1:
         count = "1 node"

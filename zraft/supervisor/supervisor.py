@@ -47,14 +47,16 @@ from zraft.wire.link import Connector
 from zraft.wire.requests import Status
 from zraft.wire.sides import leading
 
-FAST_MS, SLOW_MS = 25, 2_000
-"""Time between two status requests to a node: until it answers and the cluster is ready, and at most afterwards."""
+FAST_MS = 25
+"""The time between two status requests to a node, until it answers and the cluster is ready."""
+SLOW_MS = 2_000
+"""The longest time between two status requests to a node afterwards."""
 FAST_FOR_MS = 15_000
 """How long after its start a node is polled at the fast rate, at most."""
 LATE_MS = 1_000
-"""A turn that is so much too late shows that the supervisor itself was suspended."""
+"""A turn that is late by this much shows that the supervisor itself was suspended."""
 STOP_MARGIN_MS = 10_000
-"""How much longer than its scripts a clean stop of a node may take."""
+"""How much longer than its hooks a clean stop of a node may take."""
 UNREADY_MS = 15_000
 """When a cluster that is not ready yet logs the reason."""
 _REQUESTS_PER_TURN = 32
@@ -66,8 +68,8 @@ class Supervisor:
     """Keeps the nodes of one configuration running until it is told to stop them.
 
     `command` returns the command line of a node. ``cluster ready`` shows the time since `process_start_ms`. `record` is
-    told what happened to a node's process, and why. Once the cluster has been ready, `report` gets its verdict, the
-    time and the job's fault; None saves that work.
+    told what happened to a node's process, and why. Once the cluster has been ready, each turn calls `report` with the
+    cluster's health, the time, and what is wrong with the job. Without `report`, the health is not computed.
     """
 
     def __init__(
@@ -90,7 +92,7 @@ class Supervisor:
         self._command = command
         self._now_ms = boot_ms()
         """Time of the current turn."""
-        self._born_ms = self._now_ms if process_start_ms is None else process_start_ms
+        self._process_start_ms = self._now_ms if process_start_ms is None else process_start_ms
         self._poller = zmq.Poller()
         self._connector = Connector("supervisor", config.cluster_id, keyring_of(config))
         self._status_poller = StatusPoller(self._connector, self._poller, config, environment)
@@ -117,7 +119,7 @@ class Supervisor:
         self.nodes: dict[NodeId, ManagedNode] = {}
         self._gateways = Gateways(self._spawn_gateway, self._log, self._random)
         self._listeners: set[int] = set()
-        """The sockets of the gateways that the poller has."""
+        """The listening sockets of waiting gateways that are registered with the poller."""
         self._announcement: Announcement | None = None
         self._have_answered = False
         """Whether all nodes have answered at least once."""
@@ -174,7 +176,7 @@ class Supervisor:
         return status.ready_leader(self.nodes, self._statuses())
 
     def have_answered(self) -> bool:
-        """Return whether the start is past the loading of the nodes."""
+        """Return whether all nodes have started and answered once, or the cluster has been ready."""
         return self._have_answered or self._ready
 
     def gateway_lines(self) -> tuple[list[str], bool]:
@@ -229,6 +231,7 @@ class Supervisor:
             )
 
     def _job_first(self) -> JobFirst | None:
+        """Return the first step of a shutdown if a node has a stop grace; else None."""
         if not any(node.stop_grace_ms for node in self.nodes.values()):
             return None
         self.poll_now()
@@ -249,7 +252,7 @@ class Supervisor:
 
     @property
     def survivors(self) -> list[str]:
-        """The processes of scripts that SIGKILL has not ended, once the cluster is down."""
+        """The processes of hooks that SIGKILL has not ended, once the cluster is down."""
         return [] if self._shutdown is None else self._shutdown.survivors
 
     def describe(self) -> dict[str, object]:
@@ -311,6 +314,7 @@ class Supervisor:
             del self._streams[stream.fd]
 
     def _reap(self) -> None:
+        """Collect the children that have exited, and note whether any child is left."""
         self._has_children = False
         for pid, status_word in changed_children():
             if pid is None:
@@ -319,10 +323,11 @@ class Supervisor:
                 self._handle_change(pid, status_word)
 
     def _handle_change(self, pid: int, status_word: int) -> None:
+        """Handle the wait status of a child that has exited, or was suspended or continued."""
         node = next((n for n in self.nodes.values() if n.process and n.process.pid == pid), None)
         process = self._gateways.process_of(pid) if node is None else node.process
         if process is None:
-            return  # A guard or a child of a script, adopted from a node that has exited.
+            return  # A guard or a child of a hook, adopted from a node that has exited.
         assert isinstance(process, NodeProcess), f"{pid} is no process of this supervisor"
         process.changed(status_word)
         if process.returncode is None:
@@ -352,6 +357,7 @@ class Supervisor:
                     self._finishing_lines.look(node_id, node.finishing, self._now_ms)
 
     def _handle_stop_signal(self, number: int) -> None:
+        """Begin the shutdown at the first signal, and kill all nodes at a later one."""
         before_ms = self._signalled_ms
         self._signalled_ms = self._now_ms
         if self._shutdown is None:
@@ -404,7 +410,7 @@ class Supervisor:
                 self._printer.plain(line)
 
     def _report_answers(self) -> None:
-        """Note when all nodes run. Until then they need the processor; gateways may load during the election."""
+        """Note when all nodes have answered. Gateways start only then, so as not to slow the start of the nodes."""
         if not self.have_answered() and all(node.answered for node in self.nodes.values()):
             self._have_answered = True
             self._printer.progress(status.electing_line(self.config))
@@ -433,7 +439,7 @@ class Supervisor:
             self.shut_down()
         elif found is not None:
             self._ready = True
-            seconds = (self._now_ms - self._born_ms) / 1_000
+            seconds = (self._now_ms - self._process_start_ms) / 1_000
             self._printer.ready(ready_text(self.config, found, seconds))
             self._announcement = Announcement(self._now_ms)
             self._announce_gateways()
@@ -479,13 +485,13 @@ class Supervisor:
         refuse_deleted(self.config.data_directory(node_id))
         leave_deleted_directory(self.config)
         if self.nodes[node_id].exit_code is not None:
-            self._follow_file(self.nodes[node_id])
-        process = self._run(self._command(self.config, node_id), partial(self._printer.line, node_id))
+            self._reload_for_restart(self.nodes[node_id])
+        process = self._start_process(self._command(self.config, node_id), partial(self._printer.line, node_id))
         self._status_poller.connect(node_id, self._now_ms)
         return process
 
-    def _follow_file(self, node: ManagedNode) -> None:
-        """Take over what the next process of a node will read in the file, also after a crash."""
+    def _reload_for_restart(self, node: ManagedNode) -> None:
+        """Load the configuration file again, because the next process of a node will read it, also after a crash."""
         try:
             self._apply(Reload(self.config, self.environment))
         except ConfigError as error:
@@ -503,9 +509,11 @@ class Supervisor:
         passed = () if listener is None else (listener,)
         with passed_config.offered(self.config) as settings:
             variables = {passed_config.VARIABLE: str(settings)}
-            return self._run(gateway_command(self.config, node_id, listener), deliver, (*passed, settings), variables)
+            return self._start_process(
+                gateway_command(self.config, node_id, listener), deliver, (*passed, settings), variables
+            )
 
-    def _run(
+    def _start_process(
         self,
         command: list[str],
         deliver: Callable[[str], None],
@@ -520,13 +528,14 @@ class Supervisor:
         return process
 
     def _polled_nodes(self) -> list[ManagedNode]:
-        """Return the nodes that are asked for their status: those that run, but in a shutdown only for the job."""
+        """Return the running nodes. In a shutdown, return them only as far as they matter for the job's stop grace."""
         running = [node for node in self.nodes.values() if node.process is not None and node.state is State.RUNNING]
         if self._shutdown is None or self._waits_for_job:
             return running
         return [node for node in running if node.is_in_long_stop]
 
     def _interval_ms(self, node: ManagedNode) -> float:
+        """Return the time until the next status request to a node."""
         starting = not node.answered or not self._ready
         if starting and self._now_ms - node.health.started_ms < FAST_FOR_MS:
             return FAST_MS
@@ -544,7 +553,7 @@ LEADER_LAST_MS = 1_000
 """How long the leader waits for its followers to stop.
 
 It stops last because it then has no node to transfer leadership to. If it stopped first, another node would be elected
-and start its leader script, only to be stopped as well.
+and start the job, only to be stopped as well.
 """
 UNKILLABLE_MS = 5_000
 """How long after SIGKILL a process may run before the shutdown goes on without it."""
@@ -554,9 +563,9 @@ _SKIP_TRANSFER_MS = 50
 
 
 class Shutdown:
-    """Stops all nodes: the followers, then the leader, then the hook scripts that the guards still run.
+    """Stops all nodes: the followers, then the leader, then the hooks that the guards still run.
 
-    Scripts may run for `scripts_ms` after their node has exited; then they are killed. With `job_first`, the gateways
+    Hooks may run for `scripts_ms` after their node has exited; then they are killed. With `job_first`, the gateways
     and the other nodes keep running until the job's node has stopped.
     """
 
@@ -575,7 +584,7 @@ class Shutdown:
         self._job_first = job_first
         self._stop_gateways = stop_gateways
         self._leader = leader if job_first is None else None
-        """None once the leader needs nothing more."""
+        """The node to stop last; None once it has got all its signals, or if there is no such node."""
         self._scripts_ms = scripts_ms
         self._log = log
         self._leader_at_ms = now_ms + LEADER_LAST_MS
@@ -589,7 +598,7 @@ class Shutdown:
         self._give_up_at_ms = math.inf
         """When to go on without the processes that cannot be ended; set once all nodes have exited."""
         self._foreign = [pid for pid in family.own_descendants() if not family.may_signal(pid)]
-        """Processes of other users, which a script has started with sudo or the like."""
+        """Processes of other users, which a hook has started with sudo or the like."""
         self.complete = False
         """Whether no process of the cluster is left, apart from `survivors`."""
         self.survivors: list[str] = []
@@ -625,11 +634,11 @@ class Shutdown:
             self._report_at_ms = now_ms + _REPORT_MS
             names = ", ".join(node.id for node in running)
             statuses = status.recent_statuses(self._nodes, now_ms).values()
-            if not any(each.script and each.script.finishing for each in statuses):  # That has its own lines.
+            if not any(each.script and each.script.finishing for each in statuses):  # `FinishingLines` reports that.
                 self._log(f"waiting for {names or 'hooks'} to stop; Ctrl-C kills them now")
 
     def kill(self, now_ms: float) -> None:
-        """Send SIGKILL to all nodes and scripts."""
+        """Send SIGKILL to all nodes and hooks."""
         self._leader = None
         self._skip_transfer_at_ms = None
         for node in self._nodes.values():
@@ -638,6 +647,7 @@ class Shutdown:
         self._kill_at_ms = None
 
     def _stop_followers_after_job(self, now_ms: float) -> None:
+        """Stop the gateways and all nodes but the leader, unless the job's node has yet to stop."""
         if self._job_first is not None and not self._job_first.advance(now_ms):
             return
         self._job_first = None
@@ -647,6 +657,7 @@ class Shutdown:
                 node.stop(now_ms)
 
     def _stop_leader(self, *, is_alone: bool, now_ms: float) -> None:
+        """Stop the leader once it is alone or its wait is over; a moment later, tell it to skip its transfer."""
         if self._leader is None:
             return
         if self._skip_transfer_at_ms is not None and now_ms >= self._skip_transfer_at_ms:
