@@ -1,13 +1,16 @@
 """The parts of a node that can be tested without a node."""
 
+import math
 import socket
 from typing import Any
 
 import pytest
 
 from zraft.config import Config, Node
+from zraft.config.schema import Election
 from zraft.errors import ConfigError, Unavailable
 from zraft.node import bootstrap
+from zraft.node.assembly import NodeClock
 from zraft.node.bootstrap import check_reachable, every_second
 from zraft.wire import names
 from zraft.wire.sockets import own_address
@@ -20,6 +23,13 @@ def test_progress_is_logged_once_a_second() -> None:
         now[0] = 100 + tenth / 10
         tell(f"after {tenth / 10} s")
     assert said == ["after 1.0 s", "after 2.0 s", "after 3.0 s"]
+
+
+@pytest.mark.parametrize(("configured", "for_core"), [(None, math.inf), ("auto", None), (5_000, 5_000)])
+def test_failback_setting_is_translated_for_the_core(configured: Any, for_core: float | None) -> None:
+    node = Node("n1", "ipc://peer", "ipc://client", "ipc://events")
+    config = Config(nodes=(node,), election=Election(failback_after_ms=configured))
+    assert bootstrap.core_settings(config, "n1", "disk", NodeClock()).failback_after_ms == for_core
 
 
 class TestReachable:

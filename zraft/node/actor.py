@@ -39,14 +39,17 @@ MESSAGES_PER_TURN_MAX = 256
 """How many messages from peers, and how many from clients, one turn takes. Neither can starve the other."""
 
 REPORTS_PER_TURN_MAX = 10
-"""Most reports are lines that a script has printed. Logging a burst of them in one turn would delay heartbeats."""
+"""How many reports of the guard one turn takes.
+
+Most reports are lines that a hook has printed. Logging a burst of them in one turn would delay heartbeats.
+"""
 
 
 class Actor(msgspec.Struct, frozen=True):
     """The event loop of a node."""
 
     replica: Replica
-    """The state: Raft, the replicated data, and the decision which script runs."""
+    """The state: Raft, the replicated data, and the decision which hook runs."""
     transport: Transport
     """The mailbox: all ZeroMQ sockets. Its poller also waits for the disk, the guard and signals."""
     peers: PeerMembership

@@ -90,7 +90,7 @@ def build(
     Raises
     ------
     ConfigError
-        A leader script cannot be run, a state machine cannot be loaded, or an endpoint or the data directory is in use.
+        A hook cannot be run, a state machine cannot be loaded, or an endpoint or the data directory is in use.
     StorageError
         The data directory is damaged, belongs to another node, or cannot be used.
     """
@@ -108,12 +108,12 @@ def build(
 
     # The outside: data directory, guard and sockets.
     storage = bootstrap.open_storage(config, node)
-    mark = bootstrap.read_mark(config, node)
-    calls = call_record.inherited_descriptor()  # A supervisor gives one, and restarts a node that hangs.
-    guard_watches = calls is None and service_manager.runs_this_process()
+    generation_mark = bootstrap.read_mark(config, node)
+    call_record_fd = call_record.inherited_descriptor()  # A supervisor gives one, and restarts a node that hangs.
+    guard_watches = call_record_fd is None and service_manager.runs_this_process()
     if guard_watches:
-        calls = call_record.create()
-    guard = GuardProcess(config.hooks.grace_ms, directory / LOCK, calls if guard_watches else None)
+        call_record_fd = call_record.create()
+    guard = GuardProcess(config.hooks.grace_ms, directory / LOCK, call_record_fd if guard_watches else None)
     if secret:
         guard.secret([pair.secret for pair in secret])
     foreign = ForeignProcessWatch(guard.pid, logger.error)
@@ -123,7 +123,7 @@ def build(
     publisher = connections.publisher
     failure_log = FailureLog(clock.now_ms, mounted)
     slow_calls = SlowCalls(
-        config=config, machines=mounted, describers=describers, has_peers=peers.has_peers, record=calls
+        config=config, machines=mounted, describers=describers, has_peers=peers.has_peers, record=call_record_fd
     )
     machines, recovered = bootstrap.recover(
         config=config, storage=storage, mounted=mounted, on_failure=failure_log.failed, watch=slow_calls
@@ -134,9 +134,9 @@ def build(
     checks = HostChecks(config, node)
 
     # The replica.
-    past = previous_runs(config, node, event_file)
-    scheduler = new_scheduler(config, node, peers.clients, past)
-    publish_late(past.late, scheduler.settings, publisher)
+    earlier_runs = previous_runs(config, node, event_file)
+    scheduler = new_scheduler(config, node, peers.clients, earlier_runs)
+    publish_late(earlier_runs.late, scheduler.settings, publisher)
     host_loss = host_losses.host_loss(scheduler.settings, election.timeout_upper_ms)
     health = Health(
         config=config,
@@ -162,10 +162,10 @@ def build(
     stored = Stored(
         machines=machines,
         recovered=recovered,
-        mark=mark,
+        mark=generation_mark,
         differences=event_file.differences,
         digests=digest_file.read(directory),
-        runs=past,
+        runs=earlier_runs,
     )
     replica = Replica(options, stored, _environment(clock, health, digester, replay_digester), scheduler)
     bootstrap.check_repairable(replica.raft, storage)
@@ -187,7 +187,7 @@ def build(
         scripts_ms=config.hooks.short_stopping_ms,
         is_supervised=is_supervised,
     )
-    chores = Housekeeping(
+    housekeeping = Housekeeping(
         config=config,
         replica=replica,
         machines=machines,
@@ -210,7 +210,7 @@ def build(
         disk=disk,
         guard=guard,
         scripts=scripts,
-        housekeeping=chores,
+        housekeeping=housekeeping,
         stop=stop,
         times=times,
         clock=clock,
@@ -250,6 +250,7 @@ def _options(
 def _environment(
     clock: Clock, health: Health, digester: ForkedDigester, replay_digester: ForkedDigester
 ) -> Environment:
+    """Return the replica's interfaces to the outside world."""
     connections = health.connections
     environment = Environment(
         clock=clock,

@@ -52,8 +52,9 @@ if TYPE_CHECKING:
     from zraft.node.preflightwatch import PreflightWatch
 
 LOOKUP_AGAIN_S = 2.0
+"""How long to wait for a name server, or before asking it again."""
 FIRST_SOONER = 4
-"""A new cluster elects its first leader so many times sooner than later ones."""
+"""The factor by which the first election of a new cluster comes sooner than later ones."""
 
 
 def open_storage(config: Config, node_id: NodeId) -> Storage:
@@ -120,7 +121,7 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
 
 
 def link_watch(config: Config) -> "LinkWatch | None":
-    """Return the watch of the node's floating IPs; None if its leader script has none."""
+    """Return the watch of the node's floating IPs; None if its job has none to watch."""
     if (call := Job.of(config.hooks).floating_ips) is None or not call.expires:
         return None
     from zraft.floatingip.watch import LinkWatch  # noqa: PLC0415 - other nodes start faster without it
@@ -129,7 +130,7 @@ def link_watch(config: Config) -> "LinkWatch | None":
 
 
 def preflight_watch(config: Config) -> "PreflightWatch | None":
-    """Return the watch of what the scripts need; None without a leader script of the user or an `env_file`."""
+    """Return the watch of what the hooks need; None without a leader hook of the user or an `env_file`."""
     script = config.hooks.program("leader")
     if script is not None and bundled.is_default(Script.parse(script.run)):
         script = None
@@ -173,6 +174,13 @@ def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -
     """Return the settings of the Raft core."""
     own = config.node(node_id)
     failback = config.election.failback_after_ms
+    failback_after_ms: float | None
+    if failback is None:
+        failback_after_ms = math.inf
+    elif failback == "auto":
+        failback_after_ms = None
+    else:
+        failback_after_ms = failback
     return Settings(
         id=node_id,
         disk_id=disk_id,
@@ -187,7 +195,7 @@ def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -
         wall_ms_at_zero=clock.wall_ms() - int(clock.now_ms()),
         endpoints=Endpoints(own.peer, own.client, own.events) if config.discovery.dns is None else None,
         is_joined_host=config.spans_hosts,
-        failback_after_ms=math.inf if failback is None else None if failback == "auto" else failback,
+        failback_after_ms=failback_after_ms,
     )
 
 
@@ -214,7 +222,7 @@ def recover(
 
 
 def check_scripts(config: Config) -> None:
-    """Log the warnings about all configured scripts; raise `ConfigError` if one of them cannot be run."""
+    """Log the warnings about all configured hooks; raise `ConfigError` if one of them cannot be run."""
     errors, warnings = check_hooks(config)
     for warning in warnings:
         logger.warning("{}", warning)

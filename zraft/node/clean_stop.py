@@ -24,10 +24,10 @@ EXTEND_EVERY_MS = 500
 
 
 def stop_signals(*, is_supervised: bool) -> StopSignals:
-    """Return the signals of a node, which ignores a repetition that is not meant to hurry it.
+    """Return the stop signals of a node. A second signal hurries the stop, unless it only repeats the first.
 
     At a shutdown of its host, a supervised node gets one signal from the system, and another from its supervisor at any
-    later time. A supervisor that is in a hurry sends SIGKILL instead.
+    later time. So it ignores every repetition. A supervisor that is in a hurry sends SIGKILL instead.
     """
     return StopSignals(math.inf if is_supervised else SAME_SIGNAL_MS)
 
@@ -35,7 +35,7 @@ def stop_signals(*, is_supervised: bool) -> StopSignals:
 class CleanStop:
     """Stops a node on a signal, or when its guard is gone: transfers leadership first, then lets the loop end.
 
-    Without a guard no leader script may run. `patience_ms` is the timeout of the transfer, and `scripts_ms` the longest
+    Without a guard the job may not run. `patience_ms` is the timeout of the transfer, and `scripts_ms` the longest
     time that the hooks may take afterwards. A job with a stop grace finishes before the transfer.
     """
 
@@ -68,26 +68,28 @@ class CleanStop:
     def finished(self) -> bool:
         """Return whether the loop must end: a stop was requested, and the transfer is over or has taken too long.
 
-        It is over when this node has sent its vote, which the successor may need. A second signal ends the waiting.
+        The transfer is over when this node has sent its vote, which the successor may need. A second signal ends the
+        waiting.
         """
-        numbers = self.signals.numbers
-        if self.is_supervised and not numbers:
+        received = self.signals.numbers
+        if self.is_supervised and not received:
             self._follow_cluster_stop()
-        if not numbers and self._guard.closed is None:
+        if not received and self._guard.closed is None:
             return False
         if not self._stopping and self._waits_for_job():
             return False
         if not self._stopping:
             self._begin(
-                signal.Signals(numbers[0]).name if numbers else str(self._guard.closed), is_planned=bool(numbers)
+                signal.Signals(received[0]).name if received else str(self._guard.closed),
+                is_planned=bool(received),
             )
         raft = self._replica.raft
-        waits = len(numbers) <= 1 and not self.signals.alone and self._clock.now_ms() < self.deadline < math.inf
-        if waits and raft.leader == raft.id:
+        may_wait = len(received) <= 1 and not self.signals.alone and self._clock.now_ms() < self.deadline < math.inf
+        if may_wait and raft.leader == raft.id:
             return False
         self._replica.stop_hooks()
         writes_vote = raft.leader is None and raft.writing_since < math.inf
-        return not (waits and writes_vote)
+        return not (may_wait and writes_vote)
 
     def _follow_cluster_stop(self) -> None:
         """Start no job for as long as the supervisor keeps saying that the cluster is shutting down."""
@@ -112,6 +114,7 @@ class CleanStop:
         return True
 
     def _begin(self, reason: str, *, is_planned: bool) -> None:
+        """Announce the stop, and start the leadership transfer if this node leads."""
         self._stopping = True
         logger.info("stopping on {}", reason)
         service_manager.notify(service_manager.STOPPING)
@@ -122,7 +125,7 @@ class CleanStop:
             self._replica.turn()
 
     def look_after_guard(self, now: float, late_ms_max: float) -> None:
-        """Close a guard that does not answer: it might not end its script in time."""
+        """Close a guard that does not answer: it might not end the job in time."""
         if self._guard.misses(now) < MISSES_MAX:
             return
         silent_ms = self._guard.silent_ms(now)

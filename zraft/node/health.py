@@ -72,9 +72,10 @@ class Health(msgspec.Struct, frozen=True):
         connections = self.connections
         others = (*connections.address_warnings(), self.foreign_processes.warning, *self.times.slow_calls.warnings())
         found = [*connections.faulty_links.warnings, *connections.addressee.warnings(), *filter(None, others)]
-        return found + self.checks.warnings() + self._unrecorded()
+        return found + self.checks.warnings() + self._recording_failures()
 
-    def _unrecorded(self) -> list[str]:
+    def _recording_failures(self) -> list[str]:
+        """Return why the event file and the log file cannot be written, for those that cannot."""
         return [cause for cause in (self.event_file.failure, log_sinks.failure()) if cause]
 
     def check_result(self) -> CheckResult:
@@ -89,8 +90,8 @@ class Health(msgspec.Struct, frozen=True):
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that describe the process."""
         now = self.times.now_ms()
-        patience = self.config.election.timeout_upper_ms
-        disk_answers = self.disk.oldest_pending_ms(now) < patience or self.disk.syncs.still_complete(now, patience)
+        timeout_ms = self.config.election.timeout_upper_ms
+        disk_answers = self.disk.oldest_pending_ms(now) < timeout_ms or self.disk.syncs.still_complete(now, timeout_ms)
         # During a slow call, the answer of the guard could not be read.
         silent_ms = self.guard.silent_ms(now) - self.times.slow_calls.spent_ms
         guard_answers = self.guard.ready and silent_ms < 2 * STATUS_EVERY_MS
@@ -100,7 +101,7 @@ class Health(msgspec.Struct, frozen=True):
             "version": __version__,
             "python": bootstrap.python_version(),
             "feature_level": FEATURE_LEVEL,
-            "healthy": disk_answers and guard_answers and self.times.longest_ms < patience,
+            "healthy": disk_answers and guard_answers and self.times.longest_ms < timeout_ms,
             "uptime_s": round((now - self.started_at) / 1_000, 1),
             "pid": os.getpid(),
             "host_loss": self.host_loss,
@@ -115,7 +116,7 @@ class Health(msgspec.Struct, frozen=True):
             "hosts": self.connections.hosts(),
             "floating_ips": self.checks.floating_ips(),
             "has_service": self.checks.job.has_service_behind_ips,
-            "unrecorded": self._unrecorded(),
+            "unrecorded": self._recording_failures(),
         }
 
     def log(self, level: str, line: str) -> None:

@@ -1,4 +1,4 @@
-"""The node's side of its scripts: earlier runs, the guard's reports, the health check and the floating IPs."""
+"""The node's side of its hooks: earlier runs, the guard's reports, the health check and the floating IPs."""
 
 import math
 import os
@@ -43,36 +43,42 @@ from zraft.wire.script_exit import ExitReason
 def new_scheduler(
     config: Config, node_id: NodeId, endpoints: Mapping[NodeId, str], past: PreviousRuns
 ) -> HookScheduler:
-    """Return the scheduler of the scripts, which continues after the runs of earlier processes."""
+    """Return the scheduler of the hooks, which continues after the runs of earlier processes.
+
+    Those may have left pending cleanups: a `Debt` is a run of the leader hook that no follower or stop hook has undone
+    yet. If the hooks have changed since, the node may be unable to stop that run's service. It then logs a warning.
+    """
     settings = hook_settings(config, node_id, endpoints)
     if past.unreadable:
         logger.warning(
             "{} records of earlier hook runs cannot be read; assuming that a cleanup is pending", past.unreadable
         )
-    new = new_debt(settings)
+    next_debt = new_debt(settings)
     debts = []
-    lost = ""
+    warning = ""
     for debt in past.debts:
-        is_given_up = debt.is_given_up_for(new)
-        is_repaired = not is_given_up and debt.links and not debt.inherited_by(new).links
-        releases = left_releases(debt.links) if is_repaired else []
+        is_given_up = debt.is_given_up_for(next_debt)
+        has_new_cleanup = not is_given_up and debt.links and not debt.inherited_by(next_debt).links
+        releases = left_releases(debt.links) if has_new_cleanup else []
         if debt.is_lasting and debt.cleaner and is_given_up:
-            lost = "the old service may still be up, since the job has changed before its stop script succeeded"
+            warning = "the old service may still be up, since the job has changed before its stop script succeeded"
         elif debt.is_lasting and releases:
-            lost = f"the service may still be up in {releases[0]!r}, since a changed follower script follows the link"
-        # If the links are as they were, the new script is in the run's release, and must stay there from now on.
-        debts.append(replace(debt, cleanup=new.cleanup) if is_repaired and not releases else debt)
+            warning = (
+                f"the service may still be up in {releases[0]!r}, since a changed follower script follows the link"
+            )
+        # If no link has been switched, the new cleanup hook is in the run's release, and must stay there from now on.
+        debts.append(replace(debt, cleanup=next_debt.cleanup) if has_new_cleanup and not releases else debt)
     scheduler = HookScheduler(replace(settings, interrupted=past.interrupted, debts=tuple(debts)))
-    if lost:
-        scheduler.cleanups.lost_service = f"{lost}; stop it yourself. This warning ends when the node restarts"
+    if warning:
+        scheduler.cleanups.lost_service = f"{warning}; stop it yourself. This warning ends when the node restarts"
         logger.warning("{}", scheduler.cleanups.lost_service)
     return scheduler
 
 
 def previous_runs(config: Config, node_id: NodeId, event_file: EventFile) -> PreviousRuns:
-    """Return what earlier processes have left."""
-    cleans = any(config.hooks.program(event) for event in CLEANERS)
-    return read_previous_runs(event_file.hooks, config.data_directory(node_id), has_cleanup=cleans)
+    """Return what earlier processes of this node have recorded about their hook runs."""
+    has_cleanup = any(config.hooks.program(event) for event in CLEANERS)
+    return read_previous_runs(event_file.hooks, config.data_directory(node_id), has_cleanup=has_cleanup)
 
 
 def publish_late(reports: Iterable[LateReport], settings: HookSettings, publisher: Publisher) -> None:
@@ -89,12 +95,16 @@ def publish_late(reports: Iterable[LateReport], settings: HookSettings, publishe
 
 
 class HostChecks:
-    """Whether this host is fit for the leader script: by the health check, the preflight check, and its links."""
+    """Whether this host is fit for the job: by the health check, the preflight check, and its network links.
+
+    `checkup` runs the user's health check. `preflight` checks that the job could start here. `links` watches the
+    network interfaces of the floating IPs. Each is None if the configuration does not need it.
+    """
 
     _link_state = "", True
     """Why this host cannot hold its floating IPs, and whether it lacks one, as the replica was last told."""
     _job_failure = ""
-    """Why this host could not start the leader script, as the replica was last told."""
+    """Why this host could not start the job, as the replica was last told."""
 
     def __init__(self, config: Config, node_id: NodeId) -> None:
         self.job = Job.of(config.hooks)
@@ -116,7 +126,7 @@ class HostChecks:
         return True
 
     def warnings(self) -> list[str]:
-        """Return what the job lacks here. The verdict tells that only of a standby."""
+        """Return what the job lacks on this node. The cluster's health mentions that only for a standby."""
         cannot_start = self._job_failure and f"it cannot start the job: {self._job_failure}"
         errors = [] if self.preflight is None else self.preflight.file_errors
         files = [f"{each}. Repair the file before any restart: the node does not start without it" for each in errors]
@@ -156,7 +166,7 @@ class HostChecks:
 
 
 class Scripts(msgspec.Struct):
-    """Tells the replica what its scripts have done. The replica itself sends its orders to the guard."""
+    """Tells the replica what its hooks have done. The replica itself sends its orders to the guard."""
 
     replica: Replica
     scheduler: HookScheduler
@@ -166,7 +176,7 @@ class Scripts(msgspec.Struct):
     deadline: float = 0.0
     """When to call `take` next."""
     _previous_guard_may_run: bool = True
-    """Whether the guard of an earlier process of this node may still run scripts, and write reports."""
+    """Whether the guard of an earlier process of this node may still run hooks, and write reports."""
     _running: dict[int, HookEvent] = msgspec.field(default_factory=dict)
     """The first event of each run that has not ended."""
 
@@ -186,7 +196,8 @@ class Scripts(msgspec.Struct):
 
     def reported(self, report: GuardReport) -> None:
         """Handle one report of the guard."""
-        if self._previous_guard_may_run and isinstance(report, Started | Failed):  # This guard has the lock.
+        if self._previous_guard_may_run and isinstance(report, Started | Failed):
+            # A guard runs hooks only while it holds the node's lock, so the previous one has finished.
             self._previous_guard_may_run = False
             self._publish_late_reports()
         if (event := self.replica.guard_reported(report)) is not None:
@@ -203,7 +214,7 @@ class Scripts(msgspec.Struct):
             self.publisher.publish(self.scheduler.stop_progress.with_cause(end))
 
     def _publish_late_reports(self) -> None:
-        """Publish what the previous guard did after this process had started, such as the end of a slow script."""
+        """Publish what the previous guard did after this process had started, such as the end of a slow hook."""
         try:
             reports = take_orphan_reports(self.directory)
         except StorageError as error:

@@ -24,7 +24,7 @@ STATUS_SLACK_MS = 120
 
 
 class Housekeeping(msgspec.Struct):
-    """Does what no message asks for."""
+    """Does the periodic work of a node, which no message triggers."""
 
     config: Config
     replica: Replica
@@ -43,7 +43,9 @@ class Housekeeping(msgspec.Struct):
     deadline: float = 0.0
     """When to call `turn` next."""
     _status_at: float = 0.0
+    """When to publish the status next."""
     _line_at: float = 0.0
+    """When to log a line of status next."""
     _quota_log: memory.QuotaLog = msgspec.field(default_factory=memory.QuotaLog)
     _reminders: Reminders = msgspec.field(default_factory=lambda: Reminders(logger.warning))
 
@@ -58,13 +60,14 @@ class Housekeeping(msgspec.Struct):
             logger.info("status {}", log_text.status_line(self.replica.status()))
         if now >= self._status_at:
             self._status_at = max(now - STATUS_SLACK_MS, self._status_at) + STATUS_EVERY_MS
-            self._look_at_members(now)
+            self._check_members(now)
             self.replica.publish_status()
-            self._look_at_process(now)
+            self._check_process(now)
         status_by = self._status_at + STATUS_SLACK_MS
         self.deadline = min(status_by, self._line_at) if self.line_every_s else status_by
 
-    def _look_at_members(self, now: float) -> None:
+    def _check_members(self, now: float) -> None:
+        """Update the connections to the members, and log the problems with their addresses."""
         connections = self.connections
         raft = self.replica.raft
         connections.look(raft, now)
@@ -75,7 +78,8 @@ class Housekeeping(msgspec.Struct):
         elif self.on_voting is not None and raft.is_voter:
             self.on_voting()
 
-    def _look_at_process(self, now: float) -> None:
+    def _check_process(self, now: float) -> None:
+        """Log the warnings that are due about this process, and ping the guard."""
         self.times.slow_host.log(self.why_slow(), now)
         self.connections.transport.split_brain = self.replica.generations.split_brain()
         self._quota_log.look(self.machines.quota, now)

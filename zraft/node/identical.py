@@ -1,4 +1,8 @@
-"""Starts one of several identical replicas: it gets its id from its directory, and its cluster from the `lobby`."""
+"""Starts one of several identical replicas, such as containers that find each other by a DNS name.
+
+No configuration lists these nodes. A replica gets its id from its data directory (`volume`), and its cluster from the
+`lobby`.
+"""
 
 import socket
 from pathlib import Path
@@ -48,8 +52,8 @@ def run(
         mount(config)
         if (code := wait_for_cluster(config, _terms(config, join), directory, listening.client)) is not None:
             return code
-        _say_cluster(directory.identity)
-    config = _of_member(config, directory)
+        _log_cluster(directory.identity)
+    config = _member_config(config, directory)
     return server.run(
         config, node_id, listening=listening, status_every_s=status_every_s, directory=directory, report=report
     )
@@ -61,24 +65,26 @@ def all_addresses() -> str:
 
 
 def _listening(node_id: str, port: int) -> Node:
+    """Return the endpoints on which a replica listens: three consecutive ports on all interfaces."""
     peer, client, events = (f"tcp://{all_addresses()}:{port + offset}" for offset in range(3))
     return Node(node_id, peer, client, events)
 
 
 def _terms(config: Config, join: bool) -> Terms:
+    """Return the settings with which this replica bootstraps or joins a cluster."""
     assert config.discovery.dns is not None, "the nodes are listed"
     cluster = config.cluster.id and config.cluster.id.lower()
     return Terms(config.discovery.dns, config.discovery.expect, config.cluster.name, cluster, join)
 
 
-def _say_cluster(identity: Identity) -> None:
+def _log_cluster(identity: Identity) -> None:
     if identity.initial_voters:
         logger.info("bootstrapped the cluster {}: {}", identity.cluster, ", ".join(identity.initial_voters))
     else:
         logger.info("joining the cluster {}, which exists already", identity.cluster)
 
 
-def _of_member(config: Config, directory: ReplicaDirectory) -> Config:
+def _member_config(config: Config, directory: ReplicaDirectory) -> Config:
     """Return the configuration for running this replica: as an initial voter, or as a node that waits to be added."""
     identity = directory.identity
     if config.cluster.id is not None and config.cluster.id.lower() != identity.cluster:

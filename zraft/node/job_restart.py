@@ -1,7 +1,8 @@
-"""The node's side of ``zraft job restart``: checks the new release, and has the leader script restarted.
+"""The node's side of ``zraft job restart``: checks the new release, and has the job restarted.
 
-The check reads each `env_file` again, and runs the preflight check. Files may be slow, so it runs in a thread.
-A node also reads its files in this way before the run that follows a failed one.
+A *release* is here the present content of the job's files, which a deployment may have changed. The check reads each
+`env_file` again, and runs the preflight check. Files may be slow, so it runs in a thread. A node also reads its files
+in this way before the run that follows a failed one.
 """
 
 import os
@@ -29,27 +30,30 @@ if TYPE_CHECKING:
     from zraft.hooks.checking.preflight import Needs
 
 CHECK_MS_MAX = 4_000
-"""The command waits a little longer, so it hears of a refusal."""
+"""How long the check may take. The command waits a little longer, so that it receives the refusal."""
 REREAD_MS_MAX = 1_000
 """How long a run waits for the files after a failed run. The job is down meanwhile."""
 _WAITING_MAX = 16
 
 
 class Release(NamedTuple):
-    """What the files of the scripts say now."""
+    """The result of reading the files of the hooks."""
 
     error: str = ""
     """Why they cannot be used."""
     environments: dict[str, ScriptEnvironment] = {}  # noqa: RUF012 - a named tuple's default, never changed
+    """The variables of each hook, by its event."""
     job: "Needs | None" = None
+    """What the job needs in order to start; None without a leader hook."""
     job_failure: str = ""
+    """Why the job could not start; empty if it could."""
     warnings: tuple[str, ...] = ()
     settings: dict[str, Setting] = {}  # noqa: RUF012 - as above
-    """They have a checksum of each `env_file`."""
+    """The node's settings, with a checksum of each `env_file`."""
 
 
 def read_release(config: Config) -> Release:
-    """Read the files of all scripts, and run the preflight check. This may block."""
+    """Read the files of all hooks, and run the preflight check. This may block."""
     from zraft.hooks.checking.preflight import Needs, why_cannot_run  # noqa: PLC0415 - nodes start faster without it
 
     found = {}
@@ -57,7 +61,8 @@ def read_release(config: Config) -> Release:
     try:
         for event, script in scripts_of(config.hooks).items():
             found[event] = ScriptEnvironment.of(script, config)
-        event, leader = "leader", config.hooks.program("leader")
+        event = "leader"  # The hook that an error message names from here on.
+        leader = config.hooks.program("leader")
         job = None if leader is None else Needs.of(config, leader)
         warnings = tuple(node_warnings(config, os.environ))
     except ValueError as error:
@@ -72,16 +77,19 @@ def read_release(config: Config) -> Release:
 
 
 class Releases(NamedTuple):
-    """Brings what the files say into use."""
+    """Applies a `Release` that has been read: gives the hooks its variables, and restarts the job on request."""
 
     placement: Placement
     scheduler: HookScheduler
     checks: HostChecks
     on_use: Callable[[Release], None]
-    """Is called when the scripts get the variables of a release."""
+    """Is called when the hooks get the variables of a release."""
 
     def answer(self, request: HooksRestart, release: Release) -> Reply:
-        """Carry out the request. If it is refused, the script and its variables stay as they are."""
+        """Carry out the request. If it is refused, the job and its variables stay as they are.
+
+        A request without a term only applies the release, and restarts nothing.
+        """
         why = release.error
         if request.term and not why:
             cannot_start = release.job_failure and f"the job could not start again: {release.job_failure}"
@@ -104,11 +112,13 @@ class Releases(NamedTuple):
         self.placement.is_stale = True
 
     def _accept(self, release: Release) -> None:
+        """Have the scheduler and the preflight check switch to a release."""
         self.scheduler.change_variables(lambda: self._use(release))
         if self.checks.preflight is not None and release.job is not None and self.scheduler.settings.has_script:
             self.checks.preflight.follow(release.job)
 
     def _use(self, release: Release) -> None:
+        """Give the hooks and the health check the variables of a release."""
         found = release.environments
         programs = {
             event: replace(program, env=found[event].env, path_env=found[event].path_env)
@@ -122,6 +132,8 @@ class Releases(NamedTuple):
 
 
 class _Waiting(NamedTuple):
+    """A caller that waits for a release. The reading thread appends the release to `result`."""
+
     then: Callable[[Release], None]
     limit_ms: int
     until_ms: float
@@ -135,7 +147,7 @@ class ReleaseChecks:
         self._config = config
         self._waiting: list[_Waiting] = []
         self._threads: list[threading.Thread] = []
-        """They may outlive their requests, if the file system hangs."""
+        """The reading threads. They may outlive their requests, if the file system hangs."""
         self._bell = Bell()
         self.deadline = inf
         """When to call `finish` at the latest."""

@@ -1,4 +1,8 @@
-"""Runs a node that has no cluster yet: it answers `Hello`, and looks up the DNS name until `Bootstrap` decides."""
+"""The lobby, in which one of several identical replicas waits until it has a cluster.
+
+It answers the `Hello` requests of the other replicas, and looks up the cluster's DNS name, until `Bootstrap` decides to
+bootstrap a new cluster or to join one.
+"""
 
 import resource
 import secrets
@@ -27,7 +31,7 @@ from zraft.wire.requests import Hello, Outcome, Reply
 LOOK_EVERY_MS = 50
 """How often to poll for a new DNS lookup. Another thread makes the lookups."""
 REMIND_EVERY_MS = 30_000.0
-"""How often the log repeats for what the node waits."""
+"""How often the log repeats what the node waits for."""
 _FIRST_LOOKUP_MS = 2_000.0
 """How long the first DNS lookup may take before the node logs that it waits."""
 _REQUESTS_PER_TURN_MAX = 256
@@ -35,9 +39,9 @@ _REQUESTS_PER_TURN_MAX = 256
 
 def wait_for_cluster(config: Config, terms: Terms, directory: ReplicaDirectory, endpoint: str) -> int | None:
     """Listen at `endpoint` until the directory has a cluster; return the exit code if a signal stops the node."""
-    with closing(StopSignals()) as signals, ExitStack() as ending:
+    with closing(StopSignals()) as signals, ExitStack() as resources:
         signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
-        lobby = _Lobby(config, terms, directory, endpoint, ending)
+        lobby = _Lobby(config, terms, directory, endpoint, resources)
         lobby.poller.register(signals)
         service_manager.notify(service_manager.READY)
         while not signals.numbers and directory.identity.cluster is None:
@@ -50,23 +54,23 @@ def wait_for_cluster(config: Config, terms: Terms, directory: ReplicaDirectory, 
 
 
 class _Lobby:
-    """The client socket and the `Bootstrap` of a node without a cluster; `ending` closes the socket."""
+    """The client socket and the `Bootstrap` of a node without a cluster; `resources` closes the socket."""
 
     def __init__(
-        self, config: Config, terms: Terms, directory: ReplicaDirectory, endpoint: str, ending: ExitStack
+        self, config: Config, terms: Terms, directory: ReplicaDirectory, endpoint: str, resources: ExitStack
     ) -> None:
         self._directory = directory
         self._bootstrap = Bootstrap(directory.identity, terms, secrets.randbits)
         self._codec = codec.Codec(0, directory.identity.node, codec.new_boot_id())
         self._rejected = Rejections(boot_ms)
-        self._said = self._bootstrap.waiting
+        self._logged_reason = self._bootstrap.waiting
         self._remind_at = boot_ms() + _FIRST_LOOKUP_MS
         self.poller = Poller()
-        factory = ending.enter_context(closing(sockets.SocketFactory(node_keyring(config))))
+        factory = resources.enter_context(closing(sockets.SocketFactory(node_keyring(config))))
         self._authenticator = None if factory.keyring is None else Authenticator(factory, self._rejected)
         self._socket = factory.open(zmq.ROUTER, endpoint, CLIENTS | {zmq.LINGER: 0}, CLIENT)
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        ending.enter_context(closing(ConnectionLimit(self._socket, files_max, RareWarning(logger.warning))))
+        resources.enter_context(closing(ConnectionLimit(self._socket, files_max, RareWarning(logger.warning))))
         sockets.bind(self._socket, endpoint, f"client socket of {directory.identity.node}")
         self.poller.register(self._socket)
         if self._authenticator is not None:
@@ -89,7 +93,7 @@ class _Lobby:
             self._lookup = lookup
             self._bootstrap.step(lookup, boot_ms())
             self._directory.store(self._bootstrap.identity)
-        self._say_waiting()
+        self._log_waiting()
 
     def _answer_requests(self) -> None:
         self.poller.touched(self._socket)
@@ -109,9 +113,10 @@ class _Lobby:
             with suppress(zmq.ZMQError):  # The client has gone, or reads nothing.
                 sockets.send(self._socket, [client, *self._codec.encode(reply)])
 
-    def _say_waiting(self) -> None:
+    def _log_waiting(self) -> None:
+        """Log what the node waits for, if that has changed or a reminder is due."""
         now = boot_ms()
         waiting = self._bootstrap.waiting
-        if self._directory.identity.cluster is None and (waiting != self._said or now >= self._remind_at):
-            self._said, self._remind_at = waiting, now + REMIND_EVERY_MS
+        if self._directory.identity.cluster is None and (waiting != self._logged_reason or now >= self._remind_at):
+            self._logged_reason, self._remind_at = waiting, now + REMIND_EVERY_MS
             logger.info("{}", waiting)

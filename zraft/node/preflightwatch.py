@@ -1,4 +1,7 @@
-"""Repeats the preflight check of the leader script in a thread, so that a slow file system never blocks the loop."""
+"""Repeats the preflight check of the job in a thread, so that a slow file system never blocks the loop.
+
+The *preflight check* finds out whether this host could start a hook, without running it.
+"""
 
 import threading
 from collections.abc import Sequence
@@ -9,7 +12,7 @@ from zraft.text import one_line
 
 EVERY_S = 3.0
 _FAILURE_LENGTH_MAX = 400
-"""The text is part of each heartbeat."""
+"""The longest text of a failure. It is short because each heartbeat carries it."""
 
 
 class PreflightWatch:
@@ -19,7 +22,7 @@ class PreflightWatch:
         self._job = job
         self._env_files = env_files
         self.file_errors: list[str] = []
-        """These leave the node fit, since it still has the last good values."""
+        """Why `env_files` cannot be read. The node stays fit, since it still has the last good values."""
         self._power_off = power_off
         self.power_off_failure = ""
         """Why the power-off hook could not start. The node stays fit, since it needs that only after a lost host."""

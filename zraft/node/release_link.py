@@ -14,15 +14,17 @@ from zraft.config.job.definition import Hook, Job
 from zraft.wire.requests import StatusRequest
 
 WAIT_MS_MAX = 100
-"""Far less than the time after which a command takes a node for silent."""
+"""How long a request waits for the link: far less than the time after which a command calls a node unreachable."""
 _POLL_MS = 1
 _WAITING_MAX = 16
 
 
 def release_name(script: Hook, config_path: str) -> str | None:
-    """Return the name behind the innermost link in the job's directory, or else in that of its code. This may block.
+    """Return the name of the job's release; None if it has no such link. This may block.
 
-    A link that keeps its name, as ``/bin`` does, or whose target holds the configuration, leads to no release.
+    That is the target of the innermost link in the path of the job's working directory, or else in the path of its
+    code. A link does not count if its target has the same name, as with ``/bin``, or if its target holds the
+    configuration.
     """
     from zraft.job.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
 

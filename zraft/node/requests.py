@@ -65,7 +65,7 @@ class ClientRequests:
         self._admission = Admission(self._replica.pending.access, self._transport, clock.now_ms)
         self.restarts = job_restart.ReleaseChecks(config)
         self._releases = job_restart.Releases(
-            self._replica.placement, scripts.scheduler, scripts.checks, self._report_files
+            self._replica.placement, scripts.scheduler, scripts.checks, self._update_report
         )
         if env_files(config):
             scripts.scheduler.rereading.begin = self._reread
@@ -97,7 +97,7 @@ class ClientRequests:
                 case HooksRestart():
                     self.restarts.begin(partial(self._restart_script, client, request), self._clock.now_ms())
                 case CountersRequest():
-                    self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counted()))
+                    self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counters()))
                 case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
                     has_job = self._scripts.scheduler.settings.has_script
                     if not (has_job and self.release_link.hold(client, request, self._clock.now_ms())):
@@ -112,13 +112,16 @@ class ClientRequests:
         self._transport.reply(client, self._releases.answer(request, release))
 
     def _reread(self) -> None:
+        """Read the job's files again, before the run that follows a failed one."""
         self.restarts.begin(self._releases.start_run, self._clock.now_ms(), job_restart.REREAD_MS_MAX)
 
-    def _report_files(self, release: job_restart.Release) -> None:
+    def _update_report(self, release: job_restart.Release) -> None:
+        """Put the checksums of a release's `env_file`s into the settings that this node reports."""
         if self._report is not None:
             self._report = job_restart.with_current_files(self._report, release)
 
     def _status_with_settings(self, request: StatusRequest) -> Reply:
+        """Return the status with this node's settings, and with details about its job."""
         replica = self._replica
         self._report = self._report or Report(
             "", settings_of(msgspec.structs.replace(self._config, path=""), self._connections.me.id)
@@ -136,7 +139,7 @@ class ClientRequests:
         status = msgspec.to_builtins(replica.status(request.log, request.until, with_values=True, with_private=True))
         return Reply(request.id, Outcome.DONE, status | {"settings": msgspec.to_builtins(report)}, replica.raft.leader)
 
-    def _counted(self) -> Counters:
+    def _counters(self) -> Counters:
         """Return what this node has counted, and the sizes that it knows without asking the disk, which may hang."""
         unsent = self._transport.dropped
         return self._connections.counters.view(

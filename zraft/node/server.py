@@ -148,7 +148,7 @@ def _start(node: Node) -> None:
 
 
 def _finish(node: Node) -> int:
-    """Complete a clean stop: wait for the scripts, and store what the next start can use. Return the exit code."""
+    """Complete a clean stop: wait for the hooks, and store what the next start can use. Return the exit code."""
     actor = node.actor
     signals = node.actor.stop.signals
     now_ms = node.actor.clock.now_ms
@@ -164,9 +164,9 @@ def _finish(node: Node) -> int:
 
 
 def _failed(node: Node, error: BaseException) -> None:
-    """Publish that the node stops because of `error`, and leave the scripts to the guard, as after a kill.
+    """Publish that the node stops because of `error`, and leave the hooks to the guard, as after a kill.
 
-    The guard then ends the leader script and runs the cleanup script, before it announces that the lease has ended.
+    The guard then ends the job and runs the follower or stop hook, before it announces that the script lease has ended.
     """
     node.actor.guard.leave_alone()
     # `RestoreFailed` has the text of a user's exception.

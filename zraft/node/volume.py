@@ -2,8 +2,8 @@
 
 Each directory is named after its node, and has three files beside the log:
 
-- ``identity.json``: the `Identity`. A directory without it is never taken, so no id outlives what was promised
-  under it.
+- ``identity.json``: the `Identity`. A directory without it is never taken, so a node id is never used without the
+  votes and acknowledgements that were given under it.
 - ``replica.lock``: locked as long as the process runs.
 - ``voted``: touched every second while the node is a voter and has a leader.
 
@@ -78,7 +78,7 @@ def take_directory(volume: Path) -> ReplicaDirectory:
     Raises
     ------
     StorageError
-        The volume cannot be used, or holds data of which it is unknown whose they are.
+        The volume cannot be used, or holds data of an unknown node.
     """
     with as_storage_error("use", str(volume)):
         make_directory(volume)
@@ -88,7 +88,7 @@ def take_directory(volume: Path) -> ReplicaDirectory:
             except (BlockingIOError, FileNotFoundError):  # Another replica has it, or has just set it aside.
                 continue
             taken = ReplicaDirectory(path, lock, _read(path))
-            return _succeed(taken) if taken.identity.has_log and not has_log(path) else taken
+            return _replace_lost_node(taken) if taken.identity.has_log and not has_log(path) else taken
         return _create(volume, None)
 
 
@@ -157,7 +157,7 @@ def _new_id() -> str:
     return secrets.token_hex(4)
 
 
-def _succeed(lost: ReplicaDirectory) -> ReplicaDirectory:
+def _replace_lost_node(lost: ReplicaDirectory) -> ReplicaDirectory:
     """Replace a node that has lost its log, and so its votes, by a new node that joins the same cluster."""
     new = _create(lost.path.parent, lost.identity.cluster)
     new.note = f"the log of {lost.identity.node} is lost; its directory is {set_aside(lost.path)} now"

@@ -1,4 +1,7 @@
-"""Makes the digests of a node's state in a forked child, as snapshots are written: the event loop goes on meanwhile."""
+"""Computes the digests of a node's state in a forked child, so that the event loop can go on meanwhile.
+
+Digests are hashes of the state machines at one log index. Nodes compare them to detect that their states have diverged.
+"""
 
 import mmap
 from collections.abc import Callable
@@ -31,7 +34,7 @@ class ForkedDigester:
         """Why no child could be started."""
 
     def begin(self, at: Index, make: Callable[[], Digests]) -> None:
-        """Fork a child that calls `make`."""
+        """Fork a child that calls `make`, which returns the digests of the state at the log index `at`."""
         self._end(SnapshotChild.abandon)
         self._at = at
         try:
@@ -67,6 +70,7 @@ class ForkedDigester:
         self._end(SnapshotChild.close)
 
     def _end(self, end_child: Callable[[SnapshotChild], None]) -> None:
+        """End the child with `end_child`, if there is one, and release the shared memory."""
         if self._running is not None:
             child, result = self._running
             end_child(child)
@@ -75,5 +79,6 @@ class ForkedDigester:
 
 
 def _write(result: mmap.mmap, digests: Digests) -> None:
+    """Write the digests into the shared memory, after their length; runs in the child."""
     data = msgspec.msgpack.encode(digests)
     result.write(len(data).to_bytes(_LENGTH_BYTES) + data)

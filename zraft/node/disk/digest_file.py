@@ -10,7 +10,7 @@ from zraft.wire.comparison import Digests
 
 NAME = "digests.json"
 STOP_MS_MAX = 5_000
-"""How long a clean stop waits for the digests: half of what a supervisor grants beyond the time for scripts."""
+"""How long a clean stop waits for the digests: half of what a supervisor grants beyond the time for hooks."""
 
 
 def read(directory: Path) -> Digests | None:

@@ -1,9 +1,13 @@
 """The disk thread: makes writes durable without blocking the event loop.
 
 A node that waited for its own sync would miss heartbeats whenever the disk is slow. So the loop passes its writes to a
-thread. Writes that arrive during one sync share the next. A bell wakes the loop when writes are durable. The thread
-also stores and reads snapshots, between two writes. The node's own snapshot is written by a forked process
-(`snapshot_child`); the thread then takes the file over.
+thread. Writes that arrive during one sync share the next. A `Bell`, a descriptor that the loop polls, wakes it when
+writes are durable. The thread also stores and reads snapshots, between two writes. The node's own snapshot is written
+by a forked process (`snapshot_child`); the thread then takes the file over.
+
+A log file has *metadata slots*, which record how far the log is durable; see `zraft.storage.segments`. A write is
+recorded there together with the next one. If none follows within `SETTLE_MS`, the thread *settles* the log: it writes
+the slot alone.
 """
 
 from collections import deque
@@ -38,6 +42,7 @@ it is better to do other work.
 """
 
 Job = Callable[[], None]
+"""Work for the disk thread other than a write of the log. It has nothing to do with the user's job."""
 
 
 class Store(Protocol):
@@ -109,7 +114,7 @@ class DiskThread:
         self._news: deque[DiskNews] = deque()
         """Results about snapshots; the thread appends, the loop removes."""
         self._is_fast = False
-        """The last write took less than AWAIT_MS."""
+        """Whether the last write took less than `AWAIT_MS`."""
         self._wrote_ms = 0.0
         """When the last write was durable."""
         self._settle_in_ms = SETTLE_MS
@@ -122,7 +127,7 @@ class DiskThread:
         self._failure: StorageError | None = None
         """The first failure, set by the thread; nothing becomes durable after it."""
         self._failure_raised = False
-        """The failure was raised in the loop."""
+        """Whether the failure was raised in the loop."""
         self._signalled = False
         """Whether a wakeup is pending: set right after ringing `_bell`, and reset right before clearing it."""
         self._bell = Bell()

@@ -35,8 +35,8 @@ class ForkedExport:
         self._failure: StorageError | None = None
         try:
             self._ring = self._resources.enter_context(mmap.mmap(-1, SLOTS * EXPORT_PIECE_BYTES_MAX))
-            self._lengths, written = self._pipe()
-            freed, self._freeing = self._pipe()
+            self._lengths, written = self._pipe()  # From the child: the length of each piece.
+            freed, self._freeing = self._pipe()  # To the child: a byte for each slot that is free again.
             self._child = SnapshotChild(
                 lambda: _write(make, self._ring, written, freed), NICENESS, keep=(written, freed)
             )
@@ -58,7 +58,8 @@ class ForkedExport:
             raise self._failure
         if self._has_all:
             return b""
-        has_ended = self._child.has_ended()  # First: all that the child has written is in the pipe by then.
+        # Check this before the pipe: if the child has exited, all that it has written is in the pipe by now.
+        has_ended = self._child.has_ended()
         if not is_readable(self._lengths, 0):
             if has_ended:
                 raise self._why_ended()
@@ -66,7 +67,8 @@ class ForkedExport:
         (length,) = _LENGTH.unpack(os.read(self._lengths, _LENGTH.size))
         start = self._taken % SLOTS * EXPORT_PIECE_BYTES_MAX
         piece = self._ring[start : start + length]
-        self._taken, self._has_all = self._taken + 1, not length
+        self._taken += 1
+        self._has_all = length == 0
         os.write(self._freeing, b".")
         return piece
 

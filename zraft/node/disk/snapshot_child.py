@@ -1,8 +1,8 @@
 """The snapshot process: writes a snapshot of the node's state in a forked child. The only fork without exec.
 
-A fork copies the whole state at one moment, for the cost of copying page tables. The child then spends its own time,
-and holds its own interpreter, to write the state out; or, for `digest_child`, to make digests of it;
-or, for `export_child`, to hand it to the node in pieces.
+A fork copies the whole state at one moment, for the cost of copying page tables. The child then writes the state out
+with its own interpreter, while the node goes on. `digest_child` uses such a child to compute digests of the state, and
+`export_child` to pass the state to the node in pieces.
 
 The child inherits everything that the node has, so it must release most of it. A child that kept descriptors held the
 port, lock and pipes of a dead node for seconds. One that did not pace its writes delayed the log's sync by 100 ms. So,
@@ -42,8 +42,10 @@ from zraft.system.descriptors import Bell, is_readable, open_descriptors
 from zraft.system.exits import ExitWatch
 from zraft.system.parent import die_with_parent
 
-MACHINE_FAILED, BROKEN = 254, 255
-"""The exit codes for an error of a user's machine, and for any other error without an errno; above every errno."""
+MACHINE_FAILED = 254
+"""The exit code for an error of a user's state machine. It is above every errno."""
+BROKEN = 255
+"""The exit code for any other error without an errno."""
 NICENESS = 19
 _MESSAGE_BYTES = mmap.PAGESIZE
 

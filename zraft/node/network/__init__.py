@@ -1,6 +1,12 @@
-"""The sockets of a node, and who may be at their other end. What a message means belongs in `zraft.replica`.
+"""The sockets of a node, and what may be at their other end. What a message means belongs in `zraft.replica`.
 
-`transport` has the ROUTER sockets and the PUB socket; `peers`, `heartbeats` and `claimants` have the DEALER sockets.
-`callers`, `admission`, `joins` and `connection_limit` let clients and new nodes in. `other_clusters` and `name_watch`
-notice strangers at the cluster's addresses, and `member_file` records those addresses. `connections` opens all this.
+* `connections`: opens everything in this package.
+* `transport`: the ROUTER sockets for peers and clients, and the PUB socket for events.
+* `peers`: the DEALER sockets to the members. `heartbeats` adds a second one to each, and `claimants` connects to
+  addresses outside the membership.
+* `callers`, `admission`: identify and authorize the clients of an encrypted port.
+* `connection_limit`: keeps clients from using up the open files.
+* `joins`: lets new nodes in.
+* `other_clusters`, `name_watch`: notice foreign or duplicate nodes at the cluster's addresses.
+* `member_file`: records the addresses of the members.
 """

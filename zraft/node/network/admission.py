@@ -28,7 +28,10 @@ class Admission:
     def requests(
         self, count_max: int, is_late: Callable[[], bool]
     ) -> Iterator[tuple[bytes, Any, bytes | None, Key | None]]:
-        """Receive client requests, and yield the authorized ones with their key; None stands for the secret."""
+        """Receive client requests, and yield the authorized ones as (client, request, batch, key).
+
+        The key is None for a client that needs none, such as one that has the cluster secret.
+        """
         for client, request, batch in self._transport.receive_clients(count_max, is_late):
             if (public := self._transport.key_of(client)) is None:
                 yield client, request, batch, None

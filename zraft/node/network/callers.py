@@ -1,6 +1,6 @@
 """Names the clients of an encrypted port, so that an answer reaches only the connection that has asked.
 
-A ROUTER addresses by routing id, which the other end may choose. Whoever took the id of a client that has left would
+A ROUTER addresses by routing id, which the other end may choose. A client that took the id of one that has left would
 get its late answers, and libzmq does not tell when a connection ends. So a client's name here also has the number and
 the key of its connection, and before each answer the kernel is asked whether that connection still exists.
 """
@@ -36,7 +36,11 @@ class Callers:
         """The number of tracked connections at which the closed ones are pruned."""
 
     def name(self, routing_id: bytes, frame: zmq.Frame) -> bytes | None:
-        """Return the name of the sender of a frame; None if it has not been authenticated."""
+        """Return the name of the sender of a frame; None if it has not been authenticated.
+
+        The name consists of the connection's number, a space, its public key if it has one, a newline, and the routing
+        id.
+        """
         if (user := user_of(frame)) is None:
             return None
         client = b"%b\n%b" % (user.encode(), routing_id)
@@ -57,5 +61,5 @@ class Callers:
 
 
 def key_in(client: bytes) -> str | None:
-    """Return the public key in the name of a client; None for the secret."""
+    """Return the public key in the name of a client; None if the client uses the cluster secret."""
     return client.partition(b"\n")[0].partition(b" ")[2].decode() or None

@@ -1,4 +1,8 @@
-"""Connections outside the membership: to a member's claimed new address, and to other cluster generations."""
+"""Connections outside the membership: to a member's claimed new address, and to other cluster generations.
+
+A *claimant* is a process that claims to be a member, at an address that the membership does not have for it. It may be
+a member that has moved, a clone, or a node from the other side of a ``zraft cluster recover``.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -19,8 +23,10 @@ RECONNECT_MS = 300
 # A round is one call of `renew`.
 IDLE_ROUNDS = 30
 """For how many rounds a connection may send nothing before it is closed."""
-FAILING_ROUNDS, RESTING_ROUNDS = 3, 30
-"""For how many rounds handshakes may fail, and the backoff after that: a stranger has the address, and would warn."""
+FAILING_ROUNDS = 3
+"""For how many rounds handshakes may fail before the connection is closed."""
+RESTING_ROUNDS = 30
+"""The backoff after that. A node of another cluster has the address, and would warn about constant attempts."""
 
 
 @dataclass
@@ -61,7 +67,8 @@ class ClaimantLinks:
         except zmq.Again:
             return False
         except zmq.ZMQError as error:
-            logger.debug("cannot answer {} at {}: {}", node, endpoint, error.strerror)  # The caller is reported.
+            # The claimant itself is reported elsewhere.
+            logger.debug("cannot answer {} at {}: {}", node, endpoint, error.strerror)
             return False
         return True
 
@@ -76,6 +83,7 @@ class ClaimantLinks:
         link.resting_rounds = 0
 
     def _link(self, node: NodeId, endpoint: str) -> _Link | None:
+        """Return the link to an address, creating it if need be; None for an invalid address, or too many links."""
         if (node, endpoint) not in self._links and len(self._links) < LINKS_MAX and is_canonical(endpoint):
             self._links[node, endpoint] = _Link()
         return self._links.get((node, endpoint))

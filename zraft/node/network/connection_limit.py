@@ -85,6 +85,7 @@ class ConnectionLimit:
         return True
 
     def _close_excess(self) -> None:
+        """Close the connections beyond the limit whose time is over."""
         now = time.monotonic()
         while self._excess:
             descriptor, due = next(iter(self._excess.items()))
@@ -95,6 +96,7 @@ class ConnectionLimit:
             _close(descriptor)
 
     def _accepted(self, descriptor: int) -> None:
+        """Schedule a new connection for closing, if it is beyond the limit."""
         # The system gives each file the lowest free number. So a high one shows how many are open.
         if descriptor < self._files_max - self._reserve:
             return

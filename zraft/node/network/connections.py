@@ -29,7 +29,7 @@ from zraft.wire.events import Event, Publisher
 from zraft.wire.generations import LEAP_MIN
 
 SILENT_INTERVALS = 3
-"""After how many heartbeat intervals without a heartbeat the leader counts as gone since the last one."""
+"""For the metrics: after this many silent heartbeat intervals, a leader counts as gone since its last heartbeat."""
 
 
 class Connections:
@@ -100,7 +100,7 @@ class Connections:
             self.peers.renew_addresses()
 
     def look(self, raft: Raft, now: float) -> None:
-        """Follow removals and moves of members, and look who else is at their addresses."""
+        """Follow removals and moves of members, and check for other clusters and duplicate ids."""
         self.peers.disconnect_removed(raft)
         self.peers.follow_orders(raft)
         self.transport.claimants.renew()
@@ -117,7 +117,7 @@ class Connections:
         """Return the warnings that degrade the cluster: another cluster at a member's address, or a duplicate id."""
         others = self.transport.other_clusters
         found = others.refusers(self.transport.links.refusals())
-        # Addresses of replicas pass from one cluster to the next, so there a caller is no fault of this one.
+        # With DNS discovery, addresses pass from one cluster to the next. Calls from another are then no conflict.
         return found + (others.callers() if self.name_watch is None else self.name_watch.conflicts())
 
     def address_warnings(self) -> list[str]:

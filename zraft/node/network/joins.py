@@ -1,10 +1,11 @@
 """Answers `JoinRequest`: the leader adds the newcomer as a learner, and then gives it the secret.
 
 Nothing waits here, and nothing is remembered. The request is refused until the learner is committed, and the newcomer
-repeats it. So its token is checked at the moment at which the secret leaves, and the secret never passes the replica or
-the log.
+repeats it. So its token is checked at the moment at which the secret is sent, and the secret never passes the replica
+or the log.
 
-A learner whose data directory is not registered has never answered. A request with its endpoints is a repetition.
+A learner whose data directory is not registered has never answered the leader. So a request with the endpoints of such
+a learner counts as a repetition of the request that added it.
 """
 
 import msgspec
@@ -53,10 +54,10 @@ class Joins:
             raise Refused(
                 f"this cluster is found by the name {self._config.discovery.dns}; start more replicas instead"
             )
-        self._secret()
+        self._secret()  # Refuse before a learner is added, if there is no secret to give it.
         members = self._addresses.of(raft.memberships.current)
         _check(request, members)
-        node = self._repeating(request, members)
+        node = self._added_earlier(request, members)
         if node is None:
             node = self._free_name(request)
             manual = self._config.membership.promote == "manual"
@@ -65,7 +66,7 @@ class Joins:
             raise NotYet(f"waits for a majority to store that {node} joins")
         return node
 
-    def _repeating(self, request: JoinRequest, members: dict[NodeId, Endpoints]) -> NodeId | None:
+    def _added_earlier(self, request: JoinRequest, members: dict[NodeId, Endpoints]) -> NodeId | None:
         """Return the learner that an earlier request has added; raise `Refused` if another member has an endpoint."""
         current = self._raft.memberships.current
         wanted = {*msgspec.structs.astuple(request.endpoints)}
@@ -81,6 +82,7 @@ class Joins:
         return None
 
     def _free_name(self, request: JoinRequest) -> NodeId:
+        """Return the first name in the request that no member has; raise `Refused` if there is none."""
         members = self._raft.memberships.current.members
         for name in request.names:
             if name not in members:
@@ -91,6 +93,7 @@ class Joins:
         )
 
     def _secret(self) -> tuple[str, ...]:
+        """Return the secret keys of the cluster; raise `Refused` if there are none, or they cannot be read."""
         if self._config.security.secret_file is None:
             raise Refused("this cluster is not encrypted, so it has no tokens; add nodes with zraft member add")
         try:

@@ -1,7 +1,7 @@
 """Warns of problems with DNS discovery: duplicate node ids, unlisted replicas, partial answers, other clusters.
 
-A replica that the name lacks cannot be asked, neither by members nor by `zraft status`. So it names itself in its
-own `Hello`s.
+A replica is *unlisted* if the cluster's DNS name lacks its address. Neither the members nor `zraft status` can ask it
+then, so it names itself in the `Hello` requests that it sends. *Twins* are processes that run under one node id.
 """
 
 from collections.abc import Callable
@@ -34,7 +34,8 @@ class NameWatch:
         self._lookup: Lookup | None = None
         self._now_ms = -inf
         """When the newest lookup arrived."""
-        self._overlooked_since = self._partial_since = inf
+        self._unlisted_since = self._partial_since = inf
+        """Since when this node has been unlisted, and since when DNS answers have been partial; `inf` if not."""
         self._heard_at: dict[Process, float] = {}
         """When each process last reported that it is missing from DNS."""
         self.hosts: dict[NodeId, str] = {}
@@ -63,16 +64,18 @@ class NameWatch:
             for address, each in sorted(lookup.answers.items(), reverse=True)
             if each is not None and each.cluster_id == self._cluster_id
         }
-        heard = [process for process, at in self._heard_at.items() if at >= self._now_ms]
+        heard_since_last_lookup = [process for process, at in self._heard_at.items() if at >= self._now_ms]
         self._lookup = lookup
         self._now_ms = now_ms
         self._heard_at = {process: at for process, at in self._heard_at.items() if now_ms < at + HEARD_MS}
-        self._find_twins(dict.fromkeys((self._me, *heard), _ELSEWHERE) | listed)
+        self._find_twins(dict.fromkeys((self._me, *heard_since_last_lookup), _ELSEWHERE) | listed)
         self._remember_hosts(lookup)
-        self._overlooked_since = min(self._overlooked_since, now_ms) if self._is_overlooked(lookup) else inf
+        self._unlisted_since = min(self._unlisted_since, now_ms) if self._is_unlisted(lookup) else inf
         self._partial_since = min(self._partial_since, now_ms) if lookup.is_partial else inf
-        must_tell = self._waits_in_vain or (self._me.node in self._twins.places and self._me not in listed)
-        self._resolver.unlisted = self._me if must_tell else None
+        must_name_itself = self._is_unlisted_for_long or (
+            self._me.node in self._twins.places and self._me not in listed
+        )
+        self._resolver.unlisted = self._me if must_name_itself else None
 
     def conflicts(self) -> list[str]:
         """Return a sentence for each id under which several processes run."""
@@ -85,7 +88,7 @@ class NameWatch:
     def warnings(self) -> list[str]:
         """Return warnings about replicas missing from DNS, partial DNS answers, and other clusters at the name."""
         name = self._resolver.name
-        unlisted = {each.node for each in (*self._heard_at, *([self._me] if self._waits_in_vain else ()))}
+        unlisted = {each.node for each in (*self._heard_at, *([self._me] if self._is_unlisted_for_long else ()))}
         found = [
             f"the name {name} does not lead to {node}, so the leader cannot add it; give the name the address of that"
             " replica, also while it is not ready (docker compose run: --use-aliases)"
@@ -101,27 +104,30 @@ class NameWatch:
         return found
 
     @property
-    def _waits_in_vain(self) -> bool:
-        return self._now_ms >= self._overlooked_since + UNLISTED_MS
+    def _is_unlisted_for_long(self) -> bool:
+        return self._now_ms >= self._unlisted_since + UNLISTED_MS
 
     def _remember_hosts(self, lookup: Lookup) -> None:
-        own = [each for each in lookup.answers.values() if each is not None and each.cluster_id == self._cluster_id]
-        members = {node for each in own for node in each.members}
-        silent = {node: host for node, host in self.hosts.items() if node in members or not members}
-        self.hosts = silent | {each.node: each.host for each in own if each.host}
+        """Update `hosts` from the answers of a lookup."""
+        answers = [each for each in lookup.answers.values() if each is not None and each.cluster_id == self._cluster_id]
+        members = {node for each in answers for node in each.members}
+        remembered = {node: host for node, host in self.hosts.items() if node in members or not members}
+        self.hosts = remembered | {each.node: each.host for each in answers if each.host}
 
     def _find_twins(self, running: dict[Process, str]) -> None:
+        """Update the twins from the running processes and their addresses, and log each duplicate that is gone."""
         before = self._twins.places
         self._twins.see(running, self._now_ms)
         for node in sorted(before.keys() - self._twins.places.keys()):
             self._inform(f"{node} counts again: its copy is gone")
 
-    def _is_overlooked(self, lookup: Lookup) -> bool:
+    def _is_unlisted(self, lookup: Lookup) -> bool:
         """Return whether only a missing DNS record keeps the leader from adding this node.
 
-        This node's own log may be too old to tell.
+        This goes by the leader's answer, since this node's own log may be too old to tell.
         """
-        me, leader = self._me.node, lookup.leader_of(self._cluster_id)
+        me = self._me.node
+        leader = lookup.leader_of(self._cluster_id)
         if lookup.failure or leader is None or me in leader.members or leader.has_barred(me):
             return False
         return all(each is None or each.node != me for each in lookup.answers.values())

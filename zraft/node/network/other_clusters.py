@@ -2,7 +2,8 @@
 
 Both clusters can notice it. In plain text, the messages of the old one and the refusals of the new one name their
 cluster. With different secrets no message passes: the old cluster is not let in, and the new one only sees handshakes
-fail at its peer port. Any stranger can cause that, so it is a warning and never a conflict.
+fail at its peer port. Any process can cause that, so it is only a warning, and never a *conflict*, which degrades the
+cluster's health.
 """
 
 from collections.abc import Callable, Mapping
@@ -20,11 +21,10 @@ LASTING_MS = 2_000.0
 """How long another cluster must send messages before it is reported. A restored cluster's nodes start one by one."""
 QUIET_MS = 10_000.0
 """How long another cluster is still reported after its last message."""
-FAILING_MS, FAILING_PAUSE_MS = 5_000.0, 3_000.0
-"""How long handshakes must keep failing before a warning, and the pause that resets this timer.
-
-A node tries every second; a node with two secrets fails once.
-"""
+FAILING_MS = 5_000.0
+"""How long handshakes must keep failing before a warning. A node with two secrets fails only once."""
+FAILING_PAUSE_MS = 3_000.0
+"""The time without a failed handshake that resets this timer. A node that is refused tries again every second."""
 CALLERS_MAX = 16
 """How many other clusters are reported at a time."""
 _OF_OTHER_KEYS = (zmq.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC, zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
@@ -50,11 +50,14 @@ class Refusal(NamedTuple):
 
 
 class _Caller(NamedTuple):
+    """Another cluster that sends messages to this node."""
+
     first_at: float
     last_at: float
     who: str
     """The sender of the first message, and its address."""
     addressee: str
+    """The node that it expects here."""
 
 
 class OtherClusters:
@@ -70,7 +73,7 @@ class OtherClusters:
         self._failing_since = inf
         self._failed_at = -inf
         self.may_be_restored = False
-        """Whether the term has leapt, as after a restore, so that this cluster is no mistake of ``zraft init``."""
+        """Whether the term has leapt, as after a restore. Then no mistaken ``zraft init`` has made this cluster."""
 
     @property
     def _fix_for_caller(self) -> str:

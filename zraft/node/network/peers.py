@@ -50,6 +50,7 @@ class PeerLinks:
     def __init__(self, connect: Callable[[NodeId, str], tuple[Socket, HeartbeatLane | None]]) -> None:
         self._connect = connect
         self._lanes: dict[NodeId, HeartbeatLane] = {}
+        """The heartbeat connection to each peer on tcp."""
         self._heard_before: set[NodeId] = set()
         """The nodes in `heard` at the last call of `renew`."""
         self._links: dict[NodeId, tuple[str, Socket]] = {}
@@ -70,8 +71,8 @@ class PeerLinks:
     def send_heartbeat(self, node: NodeId, frames: list[bytes]) -> bool:
         """Send a heartbeat, or raise `zmq.Again`; return False if a broken connection may have lost messages.
 
-        A silent peer gets it on both connections: only the routing id of the main connection tells where to answer a
-        leader that is a guest.
+        A silent peer gets it on both connections. This node may be a guest there, and only the routing id of the main
+        connection tells the peer where to answer.
         """
         lane = self._lanes.get(node)
         if lane is None or not lane.send(frames) or not (node in self.heard or node in self._heard_before):
@@ -98,7 +99,8 @@ class PeerLinks:
 
     def renew(self) -> None:
         """Reconnect where a peer's address has changed, or the wrong node answered; called about once a second."""
-        self._heard_before, self.heard = self.heard, set()
+        self._heard_before = self.heard
+        self.heard = set()
         for node, (_, socket) in self._links.items():
             addressing.renew_peer(socket)
             if node in self._lanes:
@@ -131,6 +133,7 @@ class PeerLinks:
         return True
 
     def _open(self, node: NodeId, endpoint: str) -> bool:
+        """Connect to a peer, in place of a connection to another endpoint; return False if that fails."""
         known = self._links.get(node)
         if known is not None and known[0] == endpoint:
             return True
@@ -185,9 +188,9 @@ class PeerMembership:
         """The endpoints of the other members."""
         self._addresses: dict[NodeId, str] | None = None
         """The resolved peer endpoints that were last passed to `on_change`."""
-        self._seen: Membership | None = None
+        self._membership: Membership | None = None
         """The membership that the connections match."""
-        self._overruled = self.addresses.ahead, self.addresses.orders
+        self._overrides = self.addresses.ahead, self.addresses.orders
         """The address overrides that the connections match: from newer logs, and from the operator."""
         self._is_member: bool | None = None
         """Whether this node is a member, as last logged."""
@@ -200,9 +203,13 @@ class PeerMembership:
         """Connect to new members; called in every turn of the event loop."""
         current = raft.memberships.current
         addresses = self.addresses
-        if current is self._seen and addresses.ahead is self._overruled[0] and addresses.orders is self._overruled[1]:
+        if (
+            current is self._membership
+            and addresses.ahead is self._overrides[0]
+            and addresses.orders is self._overrides[1]
+        ):
             return
-        self._seen, self._overruled = current, (addresses.ahead, addresses.orders)
+        self._membership, self._overrides = current, (addresses.ahead, addresses.orders)
         endpoints = self.addresses.of(current)
         self.clients.clear()
         peers = {node: at.peer for node, at in endpoints.items() if node != self._id}
@@ -218,8 +225,8 @@ class PeerMembership:
     def renew_addresses(self) -> None:
         """Connect to peers whose address has changed, and tell `on_change`. Called about once a second."""
         self._links.renew()
-        if self._seen is not None:
-            self.clients.update({node: at.client for node, at in self.addresses.shown(self._seen).items()})
+        if self._membership is not None:
+            self.clients.update({node: at.client for node, at in self.addresses.shown(self._membership).items()})
         found = {node: address for node, at in self._peers.items() if (address := names.numeric(at, 0))}
         if found != self._addresses:
             self._addresses = found
@@ -239,6 +246,7 @@ class PeerMembership:
         self._file.renew_orders(done if is_current else {})
 
     def _log_moves(self, peers: Mapping[NodeId, str]) -> None:
+        """Log each peer whose endpoint has changed; as a warning if the configuration has another one."""
         for node, endpoint in peers.items():
             listed = self.addresses.listed.get(node)
             before = self._peers.get(node, endpoint if listed is None else listed.peer)
@@ -249,6 +257,7 @@ class PeerMembership:
                 self._log("WARNING", f"{node} has moved from {before} to {endpoint}; {fix}")
 
     def _log_membership(self, current: Membership) -> None:
+        """Log when this node becomes a member, or is none."""
         is_member = self._id in current.members
         if is_member is self._is_member:
             return

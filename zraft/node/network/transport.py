@@ -97,11 +97,11 @@ EVENTS: SocketOptions = {
 
 
 @lru_cache(maxsize=256)
-def _read_name(connection: bytes, source: NodeId, boot_id: int) -> tuple[str, bool, bool]:
+def _parse_routing_id(connection: bytes, source: NodeId, boot_id: int) -> tuple[str, bool, bool]:
     """Parse a routing id: return its endpoint, whether it matches the sender, and whether it is for heartbeats."""
     name = routing_id(source, boot_id)
-    is_proper = connection.startswith(name) and connection[len(name) : len(name) + 1] in (b"", b":")
-    return connection[len(name) + 1 :].decode(errors="replace"), is_proper, connection.endswith(_HEARTBEATS_END)
+    matches_sender = connection.startswith(name) and connection[len(name) : len(name) + 1] in (b"", b":")
+    return connection[len(name) + 1 :].decode(errors="replace"), matches_sender, connection.endswith(_HEARTBEATS_END)
 
 
 class Transport:
@@ -128,6 +128,7 @@ class Transport:
     ) -> None:
         self._me = me
         self._moved_to = ""
+        """The other address to which this node's host name resolves now; empty if it has not changed."""
         self._codec = Codec(cluster_id, me.id, boot_id)
         self._boot_id = boot_id
         self._advertised = advertised or me.peer
@@ -155,6 +156,7 @@ class Transport:
         self._callers = Callers() if keyring is not None and sockets.is_tcp(me.client) else None
         self._locks: list[Lock] = []
         self._limits: list[ConnectionLimit] = []
+        """The connection limits of the client socket and of the event socket, in that order."""
         self._warn_of_connections = RareWarning(logger.warning)
         self.poller = Poller()
         """Waits for messages at these sockets; the node's loop adds its descriptors."""
@@ -170,9 +172,9 @@ class Transport:
             self.close()
             raise
         self._patience_s = patience_s
-        self.links = PeerLinks(self._connected)
+        self.links = PeerLinks(self._connect_to_peer)
         """The sockets that send to peers."""
-        self.claimants = ClaimantLinks(self._connected_to_claimant)
+        self.claimants = ClaimantLinks(self._connect_to_claimant)
         self.links.connect({peer.id: peer.peer for peer in peers})
 
     def _open_ports(self) -> None:
@@ -180,11 +182,11 @@ class Transport:
         if self._factory.keyring is not None:
             self._authenticator = Authenticator(self._factory, self._rejected)
             self.poller.register(self._authenticator.socket)
-        self.peers_in = self._bound(zmq.ROUTER, PEERS_IN, me.peer, "peer")
+        self.peers_in = self._bind_port(zmq.ROUTER, PEERS_IN, me.peer, "peer")
         if sockets.is_tcp(me.peer):
             self.other_clusters.watch(self.peers_in)
-        self.clients = self._bound(zmq.ROUTER, CLIENTS, me.client, CLIENT)
-        self.events = self._bound(zmq.XPUB, EVENTS, me.events, EVENTS_PORT)
+        self.clients = self._bind_port(zmq.ROUTER, CLIENTS, me.client, CLIENT)
+        self.events = self._bind_port(zmq.XPUB, EVENTS, me.events, EVENTS_PORT)
         for socket, endpoint in ((self.peers_in, me.peer), (self.clients, me.client), (self.events, me.events)):
             self.poller.register(socket)
             if self._authenticator is not None and sockets.is_tcp(endpoint):
@@ -231,7 +233,7 @@ class Transport:
             self.poller.touched(self._authenticator.socket)
 
     def key_of(self, client: bytes) -> str | None:
-        """Return the public key of a client; None for the secret, for ipc and for plain text."""
+        """Return the public key of a client; None for the cluster secret, for ipc and for plain text."""
         return None if self._callers is None else key_in(client)
 
     # -- peers ---------------------------------------------------------------------------------------------------------
@@ -283,7 +285,7 @@ class Transport:
             if source in self.deaf_to:
                 self._peer_counters.faults += 1
                 continue
-            endpoint, proper, is_for_heartbeats = _read_name(connection, source, received.boot_id)
+            endpoint, matches_sender, is_for_heartbeats = _parse_routing_id(connection, source, received.boot_id)
             if type(received.message) is Presence or self._is_of_other_generation(received):
                 # The sender must not become a guest, or count as the member of its name.
                 self._note_caller(received, getattr(received.message, "address", endpoint))
@@ -292,15 +294,15 @@ class Transport:
             if not is_for_heartbeats:
                 self.links.heard.add(source)
             elif self.links.socket(source) is None:
-                continue  # Its other connection will tell where to answer.
+                continue  # The sender's main connection will tell where to answer.
             if (is_stranger := source not in self.links) and may_be_clone(received.message):
-                continue  # Only a node that knows where the member is can judge that.
-            if is_stranger and not (proper and self._admit(source, endpoint)):
+                continue  # Only a node that knows the member's address can tell it from a clone.
+            if is_stranger and not (matches_sender and self._admit(source, endpoint)):
                 self._rejected("peer", f"{source} is not a peer of this node")
-            elif not proper:
+            elif not matches_sender:
                 self._rejected("peer", f"a connection under another name than the message's, {source}")
-            elif (wrong := flaw(received.message)) is not None:
-                self._rejected("peer", f"{source}: {wrong}")
+            elif (problem := flaw(received.message)) is not None:
+                self._rejected("peer", f"{source}: {problem}")
             else:
                 self._peer_counters.received(source, received.message, size)
                 yield source, received.message, endpoint, received.generation
@@ -310,6 +312,7 @@ class Transport:
         return is_other and not isinstance(received.message, codec.BETWEEN_GENERATIONS)
 
     def _note_caller(self, received: Received, endpoint: str) -> None:
+        """Tell `claimants` which process has sent a message from `endpoint`."""
         # A process has one of these boot ids on its links to peers, and the other on those of `send_to`.
         boot_id = min(received.boot_id, addressing.boot_id_towards(self._me.id, received.boot_id))
         self.claimants.called(received.source, endpoint, boot_id)
@@ -348,7 +351,7 @@ class Transport:
             sockets.send(self.clients, [connection, *frames])
         except zmq.ZMQError as error:  # EAGAIN: its queue is full. EHOSTUNREACH: it is gone.
             self.dropped["clients"] += 1
-            if error.errno != zmq.EHOSTUNREACH:  # That is no fault: each client that ends leaves its watches waiting.
+            if error.errno != zmq.EHOSTUNREACH:  # That is normal: a client that exits leaves its watches waiting.
                 self._rejected("client", f"a reply could not be sent: {error.strerror}")
         else:
             self._client_counters.to_clients.add(sum(map(len, frames)))
@@ -436,37 +439,41 @@ class Transport:
             if taken and not sockets.waits(socket):
                 return
             try:
-                connection, (found, last) = sockets.receive_sender(socket), sockets.receive_described(socket)
+                connection = sockets.receive_sender(socket)
+                frames, last_frame = sockets.receive_described(socket)
             except zmq.Again:
                 return
-            addressee = sockets.addressee_of(last)
-            sender = self._sender(socket, connection, last)
+            addressee = sockets.addressee_of(last_frame)
+            sender = self._sender(socket, connection, last_frame)
             if sender is None:
                 self._rejected(name, "a message on a connection that has shown no key")
                 continue
             try:
-                received = self._codec.decode(found, kinds)
+                received = self._codec.decode(frames, kinds)
             except ProtocolError as error:
-                if socket is self.peers_in and self._codec.is_presence_of_stranger(found):
+                if socket is self.peers_in and self._codec.is_presence_of_stranger(frames):
                     continue  # A recovered cluster asks at a former address; that is no fault here.
                 self._rejected(name, str(error))
-                theirs = self._codec.of_sender(found)
-                if theirs is not self._codec and (addressee is not None or socket is not self.peers_in):
+                # The message may be of another cluster. Then tell its sender, and note that cluster.
+                sender_codec = self._codec.of_sender(frames)
+                if sender_codec is not self._codec and (addressee is not None or socket is not self.peers_in):
                     with suppress(ProtocolError):  # Otherwise it is a valid message of another cluster.
-                        foreign = theirs.decode(found, kinds)
-                        self._send_back(socket, connection, getattr(foreign.message, "id", 0))
+                        foreign = sender_codec.decode(frames, kinds)
+                        self._refuse_misdirected(socket, connection, getattr(foreign.message, "id", 0))
                         if socket is self.peers_in:
                             address = (
-                                sockets.property_of(last, "Peer-Address") if sockets.is_tcp(self._me.peer) else None
+                                sockets.property_of(last_frame, "Peer-Address")
+                                if sockets.is_tcp(self._me.peer)
+                                else None
                             )
-                            self.other_clusters.called(theirs.cluster_id, foreign.source, addressee, address)
+                            self.other_clusters.called(sender_codec.cluster_id, foreign.source, addressee, address)
                 continue
             if type(received.message) is Presence and socket is self.peers_in:
-                yield sender, received, sum(map(len, found))  # It is meant for whichever node has the address now.
+                yield sender, received, sum(map(len, frames))  # It is meant for whichever node has the address now.
             elif self._addressee.accepts(addressee, received.source, is_client=socket is not self.peers_in):
-                yield sender, received, sum(map(len, found))
+                yield sender, received, sum(map(len, frames))
             else:
-                self._send_back(socket, connection, getattr(received.message, "id", 0))
+                self._refuse_misdirected(socket, connection, getattr(received.message, "id", 0))
         self.poller.touched(socket)
 
     def _sender(self, socket: Socket, connection: bytes, frame: zmq.Frame) -> bytes | None:
@@ -475,14 +482,15 @@ class Transport:
             return None if self._encrypts_peers and user_of(frame) is None else connection
         return connection if self._callers is None else self._callers.name(connection, frame)
 
-    def _send_back(self, socket: Socket, connection: bytes, request: int) -> None:
+    def _refuse_misdirected(self, socket: Socket, connection: bytes, request: int) -> None:
         """Tell a sender that it has reached the wrong node. It would otherwise keep that connection for ever."""
         refusal = Reply(request, Outcome.REFUSED, message=f"this is {self._me.id}", generation=self._served)
         self.poller.touched(socket)
         with suppress(zmq.ZMQError):  # The sender has gone, or has not read the last refusal yet.
             sockets.send(socket, [connection, *self._codec.encode(refusal)])
 
-    def _bound(self, kind: int, options: SocketOptions, endpoint: str, port: str) -> Socket:
+    def _bind_port(self, kind: int, options: SocketOptions, endpoint: str, port: str) -> Socket:
+        """Return a new listening socket. `port` says what it is for: peers, clients or events."""
         socket = self._factory.open(kind, endpoint, options, port)
         if port in (CLIENT, EVENTS_PORT):
             self._limit(socket)
@@ -496,7 +504,8 @@ class Transport:
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         self._limits.append(ConnectionLimit(socket, files_max, self._warn_of_connections))
 
-    def _connected_to_claimant(self, node: NodeId, endpoint: str) -> ConnectionWatch:
+    def _connect_to_claimant(self, node: NodeId, endpoint: str) -> ConnectionWatch:
+        """Open a connection to a process that claims to be `node`; see `claimants`."""
         with ExitStack() as on_error:
             socket = self._factory.to_peer(endpoint, node, routing_id(self._me.id, self._boot_id, f"to {endpoint}"))
             on_error.callback(socket.close, 0)
@@ -508,7 +517,8 @@ class Transport:
             on_error.pop_all()
         return watch
 
-    def _connected(self, peer: NodeId, endpoint: str) -> tuple[Socket, HeartbeatLane | None]:
+    def _connect_to_peer(self, peer: NodeId, endpoint: str) -> tuple[Socket, HeartbeatLane | None]:
+        """Open the main connection to a peer, and on tcp also the one for heartbeats."""
         boot_id = addressing.boot_id_towards(peer, self._boot_id)
         self._peer_codecs = {
             node: each for node, each in self._peer_codecs.items() if self.links.socket(node) is not None

@@ -1,6 +1,10 @@
-"""What a node measures and tells about itself. Raft and the script lease depend on nothing here.
+"""What a node measures and reports about itself. Raft and the script lease depend on nothing here.
 
-`log_sinks`, `debug_log` and `failure_log` write the log; `event_file` records events; `service_manager` notifies
-systemd. `counters`, `turn_times`, `sync_times`, `memory`, `slow_host`, `slow_calls` and `slow_queries` notice what is
-slow or large.
+* `log_sinks`: writes the text log. `debug_log` adds the lines of level DEBUG, and `failure_log` the exceptions of state
+  machines. `log_tail` reads the earlier output of hooks back.
+* `event_file`: records events, and answers queries about them.
+* `service_manager`: notifies systemd.
+* `counters`: the metrics. `turn_times` times the event loop, and `sync_times` the disk.
+* `memory`, `slow_host`: warn of too little memory or CPU time.
+* `slow_calls`: reports slow calls of users' state machines. `slow_queries` refuses the slowest queries for a while.
 """

@@ -1,8 +1,8 @@
 """Counts what a node does, for `CountersRequest`.
 
 The transport, the disk thread and the event loop write into one `NodeCounters`. Each number has a single writer, so
-there are no locks: to count is to add to an integer, and for a duration also a search among its limits. Everything else
-is computed when a client asks.
+there are no locks: counting only adds to an integer, and for a duration first looks up its histogram bucket. Everything
+else is computed when a client asks.
 """
 
 import resource
@@ -49,7 +49,7 @@ PROPOSING = tuple(
     for kind in (Commands, OpenSession, CloseSession, HooksPause, DrainRequest, JobStopRequest, MembershipChange)
 )
 """Requests that become an entry of the log."""
-_WAITING = frozenset((CHANGES, QUERY_WATCHES))
+_WATCH_MACHINES = frozenset((CHANGES, QUERY_WATCHES))
 """The machine names that mark a query as a watch."""
 _OUTCOMES = (*(outcome.name.lower() for outcome in Outcome), "redirected")
 _REDIRECTED = len(Outcome)
@@ -129,7 +129,8 @@ class PeerTraffic:
 
     def heartbeat_sent(self, heartbeat: Heartbeat) -> None:
         """Note when a heartbeat round began."""
-        self._round, self._round_sent_s = (heartbeat.term, heartbeat.round), now_s()
+        self._round = (heartbeat.term, heartbeat.round)
+        self._round_sent_s = now_s()
 
     def _heartbeat_answered(self, source: NodeId, answer: HeartbeatResponse) -> None:
         if (answer.term, answer.round) == self._round:  # No newer round has begun.
@@ -176,7 +177,7 @@ class ClientRequests:
 
     def received(self, client: bytes, request: Any, size: int) -> None:
         """Count a request."""
-        kind = WATCH if type(request) is Queries and request.machine in _WAITING else type(request).__name__
+        kind = WATCH if type(request) is Queries and request.machine in _WATCH_MACHINES else type(request).__name__
         self._kinds[kind].received += 1
         self.from_clients.add(size)
         if len(self._open) >= OPEN_MAX:
@@ -264,7 +265,7 @@ class NodeCounters:
         self._longest_turn_s = max(self._longest_turn_s, duration_s)
 
     def record(self, body: Body) -> None:
-        """Count what an event of the node's event file says: a new leader, or a script that starts or ends."""
+        """Count what an event of the node's event file says: a new leader, or a hook that starts or ends."""
         match body:
             case RoleEvent():
                 self.leaders.saw(body.leader, body.term, self.peers.heard_s)
@@ -338,7 +339,9 @@ def _entry(table: dict[NodeId, Value], name: NodeId, make: Callable[[], Value]) 
 
 
 def _outcome(run: HookEvent) -> str:
-    if run.target and result_of(run) is Result.FAILED:  # Also after a timeout, so that `killed` means cancelled.
+    """Return the label under which a `hook` event is counted."""
+    # A power-off hook, which has a target, also counts as failed after a timeout. So `killed` means cancelled.
+    if run.target and result_of(run) is Result.FAILED:
         return "failed"
     if run.state != HookState.ENDED:
         return str(run.state)

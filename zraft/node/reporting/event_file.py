@@ -38,14 +38,15 @@ SCAN_BYTES_MAX = 256 << 10
 LINE_BYTES_MAX = 32 << 10
 """The longest line that is recorded. Several such lines fit into `SCAN_BYTES_MAX`."""
 HOOKS_BYTES = 64 << 10
-"""Size of a file in the journal of leader scripts, of which two are kept: about 300 runs each."""
+"""The size of a file in the rings of hook runs and of differences. Two are kept, of about 300 runs each."""
 _RINGS = {"heartbeat": ("heartbeats",), "hook": ("events", "hooks"), "difference": ("events", "differences")}
-_DEFAULT_RINGS = ("events",)
-"""The rotating files (rings) for the kinds of events that `_RINGS` does not list.
+"""The rings (sets of rotating files) that get each kind of event.
 
-Script runs and differences also have rings of their own, which the next process reads:
-these keep them longer, and are small.
+Hook runs, and differences from the state of other nodes, also go to rings of their own, which the next process reads.
+These rings are small, and keep such events for longer.
 """
+_DEFAULT_RINGS = ("events",)
+"""The rings for the kinds of events that `_RINGS` does not list."""
 _BATCH_MAX = 256
 _CLOSE_S = 2.0
 """How long a node that stops waits for a disk that does not respond."""
@@ -84,8 +85,8 @@ _decode_filtered = msgspec.json.Decoder(_Filtered).decode
 class EventFile:
     """Records the events of a node in the directory `fs`, and answers queries about them.
 
-    `warn` is called in the thread: once when events cannot be recorded, and once when they can be again. So is
-    `earlier_output`, for a client that asks for it.
+    `warn` is called in the thread: once when events cannot be recorded, and once when they can be again.
+    `earlier_output` is also called there, when a client asks what the hooks printed before this process started.
     """
 
     def __init__(
@@ -108,7 +109,7 @@ class EventFile:
         """Events lost because the queue was full; counted by the loop."""
         self._unwritten = 0
         """Events that could not be written; counted by the thread."""
-        self._lost_told = 0
+        self._lost_reported = 0
         """How many lost events were reported."""
         self.failure = ""
         """Why events cannot be recorded at present, for `Status.unrecorded`; empty if they can. Set by the thread."""
@@ -118,8 +119,8 @@ class EventFile:
         self._sync_at: float | None = None
         """When the next sync is due; None if everything is synced."""
         self.hooks = self._journal("hooks")
-        """The latest script runs recorded by earlier processes of this node, oldest first."""
-        self.differences = _standing(self._journal("differences"))
+        """The latest hook runs recorded by earlier processes of this node, oldest first."""
+        self.differences = _current_differences(self._journal("differences"))
         """How this node differed from others when its last process ended."""
         self._bell = Bell()
         self._thread = Thread(target=self._run, name="event file", daemon=True)
@@ -187,8 +188,8 @@ class EventFile:
             self._warn(f"{self._fs}: events are no longer recorded: {error!r}; restart the node")
 
     def _work(self) -> None:
-        going = True
-        while going:
+        is_running = True
+        while is_running:
             batch = self._next_batch()
             if self._failed_rings:
                 self._retry()
@@ -196,45 +197,47 @@ class EventFile:
             for item in batch:
                 if isinstance(item, _Query):
                     self._answer(item.client, self._read_page(item.request, with_values=item.with_values))
-            going = None not in batch
-            if self._sync_at is not None and (time.monotonic() >= self._sync_at or not going):
+            is_running = None not in batch
+            if self._sync_at is not None and (time.monotonic() >= self._sync_at or not is_running):
                 self._sync()
         for ring in self._rings.values():
             ring.close()
 
     def _next_batch(self) -> list[Event | _Query | None]:
         """Wait for an item, at most until a sync or a retry is due; return all items in the queue, up to a limit."""
-        left = None if self._sync_at is None else max(0.0, self._sync_at - time.monotonic())
-        if left is None and self._failed_rings:
-            left = RETRY_S
+        timeout_s = None if self._sync_at is None else max(0.0, self._sync_at - time.monotonic())
+        if timeout_s is None and self._failed_rings:
+            timeout_s = RETRY_S
         try:
-            batch = [self._queue.get(timeout=left)]
+            batch = [self._queue.get(timeout=timeout_s)]
         except Empty:
             return []
         while len(batch) < _BATCH_MAX and not self._queue.empty():
             batch.append(self._queue.get())
         return batch
 
-    def _write(self, found: list[Event]) -> None:
+    def _write(self, batch: list[Event]) -> None:
+        """Append each event to its rings, and count those that cannot be written."""
         for name, ring in self._rings.items():
-            own = [event for event in found if name in _RINGS.get(event.kind, _DEFAULT_RINGS)]
-            if own and name == "events" and self._hole is not None:  # Readers would skip a hole behind a newer event.
-                self._unwritten += len(own)
-                self._hole = self._hole._replace(last=own[-1])
+            for_ring = [event for event in batch if name in _RINGS.get(event.kind, _DEFAULT_RINGS)]
+            if for_ring and name == "events" and self._hole is not None:
+                # These are lost too: the hole must be recorded first, or readers would skip it behind a newer event.
+                self._unwritten += len(for_ring)
+                self._hole = self._hole._replace(last=for_ring[-1])
                 continue
-            lines = [self._line(event) for event in own]
-            fit = [line for line in lines if 0 < len(line) < LINE_BYTES_MAX]
-            self._unwritten += len(lines) - len(fit)
+            lines = [self._line(event) for event in for_ring]
+            unwritten = [line for line in lines if 0 < len(line) < LINE_BYTES_MAX]
+            self._unwritten += len(lines) - len(unwritten)
             try:
-                while fit:
-                    del fit[: ring.append(fit)]
+                while unwritten:
+                    del unwritten[: ring.append(unwritten)]
                     self._sync_at = self._sync_at or time.monotonic() + SYNC_EVERY_S
                     self._recovered()
             except (OSError, MemoryError) as error:
-                self._unwritten += len(fit)
+                self._unwritten += len(unwritten)
                 self._failed(ring, error)
                 if name == "events":
-                    self._hole = _Hole(own[0], own[-1], _reason(error))
+                    self._hole = _Hole(for_ring[0], for_ring[-1], _reason(error))
 
     def _retry(self) -> None:
         """End the failure if all failed files can be written again, and record which events are missing."""
@@ -268,13 +271,14 @@ class EventFile:
 
     def _read_output(self, request: PastEvents) -> Reply:
         if not any(map(_may_have_output, self.hooks)):
-            return Reply(request.id, Outcome.DONE, EarlierOutput(is_whole=True))  # No script of the user has run.
+            return Reply(request.id, Outcome.DONE, EarlierOutput(is_whole=True))  # No hook of the user has run.
         try:
             return Reply(request.id, Outcome.DONE, self._earlier_output())
         except (OSError, MemoryError) as error:
             return Reply(request.id, Outcome.INVALID, message=f"the log file can't be read: {_reason(error)}")
 
     def _read_page(self, request: PastEvents, *, with_values: bool) -> Reply:
+        """Return the reply to a query: the matching events from its position on, as far as one read goes."""
         if request.kinds == EARLIER_OUTPUT:
             return self._read_output(request)
         try:
@@ -293,22 +297,26 @@ class EventFile:
         self._bell.ring()
 
     def _failed(self, ring: "Ring", error: OSError | MemoryError) -> None:
+        """Note that a ring cannot be used, and warn unless an earlier failure still lasts."""
         self._failed_rings.add(ring)
         if not self.failure:
             self._warn(f"{self._fs}: events can't be recorded: {_reason(error)}; the node goes on without them")
         self.failure = one_line(f"{NO_EVENT_FILE} in {self._fs}: {_reason(error)}")
 
     def _recovered(self) -> None:
-        if self._failed_rings or (not self.failure and self.lost == self._lost_told):
+        """Report how many events were lost, if any were and all rings work again."""
+        if self._failed_rings or (not self.failure and self.lost == self._lost_reported):
             return
         self.failure = ""
-        lost = self.lost - self._lost_told
-        self._lost_told += lost
+        lost = self.lost - self._lost_reported
+        self._lost_reported += lost
         self._warn(f"{self._fs}: events are recorded again; {lost} were lost")
 
 
 def _reason(error: OSError | MemoryError) -> str:
-    return error.strerror or str(error) if isinstance(error, OSError) else "not enough memory"
+    if isinstance(error, OSError):
+        return error.strerror or str(error)
+    return "not enough memory"
 
 
 def _matches(line: bytes, request: PastEvents) -> bool:
@@ -319,7 +327,7 @@ def _matches(line: bytes, request: PastEvents) -> bool:
     return event.wall_ms >= request.since_ms and (not request.kinds or event.kind in request.kinds)
 
 
-def _standing(changes: list[Event]) -> list[Difference]:
+def _current_differences(changes: list[Event]) -> list[Difference]:
     """Return the differences that the newest readable event lists."""
     for event in reversed(changes):
         if (body := data_as(event, DifferenceEvent)) is not None:
@@ -329,7 +337,7 @@ def _standing(changes: list[Event]) -> list[Difference]:
 
 
 def _may_have_output(event: Event) -> bool:
-    """Return whether a `hook` event may be about a script of the user that has run."""
+    """Return whether a `hook` event may be about a hook of the user that has run."""
     body = data_as(event, HookEvent)
     return body is None or not (body.is_bundled or body.state == HookState.SKIPPED)
 
@@ -390,8 +398,8 @@ class Ring:
         try:
             file = self._opened()
             if self._size and self._size + len(lines[0]) + 1 > self._file_bytes:
-                file = self._begin()
-            count = self._fitting(lines)
+                file = self._rotate()
+            count = self._count_fitting(lines)
             data = b"\n".join([*lines[:count], b""])
             file.pwritev([data], self._size)
         except OSError:
@@ -405,7 +413,7 @@ class Ring:
         try:
             file = self._opened()
             if self._size and self._size + room > self._file_bytes:
-                file = self._begin()
+                file = self._rotate()
             file.pwritev([b" " * room], self._size)
             file.truncate(self._size)
         except OSError:
@@ -459,7 +467,8 @@ class Ring:
         finally:
             file.close()
 
-    def _fitting(self, lines: list[bytes]) -> int:
+    def _count_fitting(self, lines: list[bytes]) -> int:
+        """Return how many of `lines` fit into the current file; at least one."""
         size = self._size
         count = 0
         while count < len(lines) and (count == 0 or size + len(lines[count]) + 1 <= self._file_bytes):
@@ -468,12 +477,13 @@ class Ring:
         return count
 
     def _opened(self) -> File:
+        """Return the newest file. If it has to be opened, first cut off an incomplete last line."""
         if self._file is not None:
             return self._file
         self._fs.mkdir("")
         self._serials = self._numbers()
         if not self._serials:
-            return self._begin()
+            return self._rotate()
         file = self._fs.open(self._path(self._serials[-1]))
         try:
             self._size = file.pread(file.size(), 0).rfind(b"\n") + 1
@@ -482,10 +492,11 @@ class Ring:
         except OSError:
             file.close()
             raise
-        self._file, self._has_new_name = file, True  # An earlier process may have exited before it synced the name.
+        self._file = file
+        self._has_new_name = True  # An earlier process may have exited before it synced the name.
         return file
 
-    def _begin(self) -> File:
+    def _rotate(self) -> File:
         """Begin the next file, and remove the oldest if there are too many."""
         if self._file is not None:
             self._file.datasync()  # It is not synced later.
@@ -501,6 +512,7 @@ class Ring:
         return self._file
 
     def _numbers(self) -> list[int]:
+        """Return the serial numbers of the files on disk, in rising order."""
         try:
             names = self._fs.list()
         except FileNotFoundError:

@@ -21,6 +21,7 @@ class FailureLog:
 
     def __init__(self, now_ms: Callable[[], float], machines: Mapping[str, StateMachine]) -> None:
         self._with_secrets = {name for name, each in machines.items() if is_adapter(each) and each.offer.has_secrets()}
+        """The state machines whose classes have a ``SecretStr``. The text of their exceptions is never logged."""
         self._now_ms = now_ms
         self._until_ms = 0.0
         """When to log the counts of repeated exceptions, and reset them."""

@@ -84,16 +84,17 @@ def configure(
     global _live  # noqa: PLW0603 - global like loguru's own state
     level = level or config.log.level
     path = file or Path(config.log.directory) / f"{node_id}.log"
-    _live = _Live(node_id, level, is_encrypted=config.security.secret_file is not None)
-    render = _json_line if (config.log.json if json is None else json) else _text_line
-    for_output: Render = partial(_journal_line, render) if journal.is_journal(1) else render
-    is_output = bool(file and is_stream(file) and is_standard_output(file))
+    _live = _LogState(node_id, level, is_encrypted=config.security.secret_file is not None)
+    is_json = config.log.json if json is None else json
+    render = _json_line if is_json else _text_line
+    render_for_stdout: Render = partial(_journal_line, render) if journal.is_journal(1) else render
+    is_file_stdout = bool(file and is_stream(file) and is_standard_output(file))
     to_file = LogWriter(_opened(path, make_directory=file is None), partial(_live.say_failure, path))
     _live.file = (path, to_file)
     _live.tail = LogTail(node_id, path, has_output=shows("INFO"))
-    writers = [(for_output if is_output else render, to_file)]
-    if sys.stdout is not None and not quiet and not is_output:
-        writers.insert(0, (for_output, LogWriter(sys.stdout.fileno())))
+    writers = [(render_for_stdout if is_file_stdout else render, to_file)]
+    if sys.stdout is not None and not quiet and not is_file_stdout:
+        writers.insert(0, (render_for_stdout, LogWriter(sys.stdout.fileno())))
         if form := os.environ.pop(echo.VARIABLE, ""):
             _live.echo = writers[0][1]
             _live.echo_form = echo.Form.TYPED if form == echo.Form.TYPED else echo.Form.TEXT
@@ -149,7 +150,7 @@ def log_late(level: str, line: str, *, at_ms: int | None, term: int, only_file: 
 
 
 def echo_output(event: HookEvent) -> None:
-    """Pass the line of a `hook` event to the supervisor, if that shows the output of scripts."""
+    """Pass the line of a `hook` event to the supervisor, if that shows the output of hooks."""
     if _live is not None and _live.echo is not None and (text := echo.text_of(event)) is not None:
         at_ms = event.late_ms or event.at_ms or time.time_ns() // 1_000_000
         _echo(echo.Printed(text, at_ms, is_late=event.late_ms is not None))
@@ -178,6 +179,7 @@ def attach(context: Context, publish: Publish | None) -> None:
     next record of that thread, or for `publish_pending`.
     """
     assert _live is not None, "configure the log before attaching a node to it"
+    # One statement, because other threads may log meanwhile.
     _live.context, _live.publisher, _live.thread = context, publish, threading.get_ident()
 
 
@@ -216,7 +218,7 @@ def saying_end() -> Iterator[None]:
         raise reason from error
 
 
-class _Live:
+class _LogState:
     """The state of the sinks: node, role, term, and records to publish."""
 
     def __init__(self, node_id: str, level: str, *, is_encrypted: bool) -> None:
@@ -239,7 +241,7 @@ class _Live:
         """The log file, and its writer."""
         self.tail: LogTail | None = None
         self.echo: LogWriter | None = None
-        """Standard output, if the supervisor wants the output of scripts there."""
+        """Standard output, if the supervisor wants the output of hooks there."""
         self.echo_form = echo.Form.TEXT
 
     @cached_property
@@ -248,11 +250,13 @@ class _Live:
         return self.writers[-1]
 
     def say_failure(self, path: Path, error: OSError) -> None:
+        """Report on standard error that the log file cannot be written."""
         if sys.stderr is not None:
             why = _reason(error)
             self._standard_error.write(os.fsencode(f"zraft: {path}: cannot write the log: {why}; the node goes on\n"))
 
     def patch(self, record: "Record") -> None:
+        """Add node, role and term to a record, unless it has its own."""
         role, term = self.context()
         record["extra"] = {"node": self.node_id, "role": role, "term": term, **record["extra"]}
 
@@ -278,10 +282,12 @@ class _Live:
             self._publishing = False
 
 
-_live: _Live | None = None
+_live: _LogState | None = None
+"""The state of this process's log; None before `configure`."""
 
 
 def _opened(path: Path, *, make_directory: bool) -> RotatingFile:
+    """Return the log file; raise `ConfigError` if its path is wrong or forbidden."""
     file = RotatingFile(path, FILE_BYTES_MAX)
     with suppress(OSError):  # Such as a full disk. The first line tries again, and reports it.
         try:
@@ -320,6 +326,7 @@ def _utc(record: "Record") -> str:
 
 
 def _trace(record: "Record") -> str:
+    """Return the traceback of a record; empty if it has none."""
     error = record["exception"]
     if error is None or error.value is None:
         return str(record["extra"].get("trace", ""))
@@ -336,6 +343,7 @@ def _text_line(record: "Record") -> str:
 
 
 def _journal_line(render: Render, record: "Record") -> str:
+    """Render a record for the journal of systemd, which adds the time itself."""
     return journal.with_level(record["level"].name, render(record).removeprefix(f"{_utc(record)} "))
 
 

@@ -1,6 +1,7 @@
-"""What the user's scripts have printed before this process started, from the end of the node's log file.
+"""Reads what the user's hooks have printed before this process started, from the end of the node's log file.
 
-The start only notes where the log ends. Later lines are in the node's memory, so none is told twice.
+At its start, the node only notes where the log ends, and reads it when a client asks. Later lines are in the node's
+memory, so no line is returned twice.
 """
 
 import os
@@ -20,8 +21,12 @@ from zraft.wire.events import RECENT_MAX, EarlierLine, EarlierOutput
 BYTES_MAX = 1 << 20
 """How much of the log is read."""
 _HOOK = rf"hook (?P<run>(?P<event>{'|'.join(HOOK_EVENTS)}) #\d+) (?:\| (?P<line>.*)|started(?P<bundled>: bundled)?.*)"
-"""See `zraft.replica.log_text.hook_line`. The output of a health check is confidential, and does not match."""
-_OF_GUARD = r"\(waiting for process [\d, ]+ to end\)"
+"""A log line about a hook; see `zraft.replica.log_text.hook_line`.
+
+The output of a health check is confidential, and does not match.
+"""
+_GUARD_LINE = r"\(waiting for process [\d, ]+ to end\)"
+"""A line that looks like the output of a hook, but comes from the guard."""
 
 
 class _Record(msgspec.Struct):
@@ -38,14 +43,15 @@ class LogTail:
         self._path = path
         self._has_output = has_output
         self._started_ms = time.time_ns() // 1_000_000
-        self._end = _regular(path)
+        self._end = _stat_if_regular(path)
+        """The file's status at the start; its size marks the end to read up to. None if it is not a regular file."""
         self._found: EarlierOutput | None = None
 
     def read(self) -> EarlierOutput:
         """Return the last lines, or raise OSError. The first call reads the disk, so it is not for the node's loop."""
         if self._found is None:
             data, is_whole = self._tail()
-            lines = list(self._output(filter(None, map(_record, data.split(b"\n")[:-1]))))
+            lines = list(self._output(filter(None, map(_parse_record, data.split(b"\n")[:-1]))))
             is_whole = is_whole and self._has_output and len(lines) <= RECENT_MAX
             self._found = EarlierOutput(lines[-RECENT_MAX:], is_whole)
         return self._found
@@ -57,20 +63,22 @@ class LogTail:
         size = self._end.st_size
         rotated = Path(f"{named_files.followed(self._path)}.1")
         if self._is_noted_file(rotated):
-            return _before(rotated, size, BYTES_MAX), False
+            return _read_before(rotated, size, BYTES_MAX), False
         if not self._is_noted_file(self._path):
             return b"", False
-        data = _before(self._path, size, BYTES_MAX)
-        if size <= BYTES_MAX and (older := _regular(rotated)):
-            data = _before(rotated, older.st_size, BYTES_MAX - size) + data
+        data = _read_before(self._path, size, BYTES_MAX)
+        if size <= BYTES_MAX and (older := _stat_if_regular(rotated)):
+            data = _read_before(rotated, older.st_size, BYTES_MAX - size) + data
             size += older.st_size
         return data, size <= BYTES_MAX
 
     def _is_noted_file(self, path: Path) -> bool:
-        now = _regular(path)
+        """Return whether `path` is the file whose end was noted at the start, and has not been truncated."""
+        now = _stat_if_regular(path)
         return bool(now and self._end and os.path.samestat(now, self._end) and now.st_size >= self._end.st_size)
 
     def _output(self, records: Iterable[_Record]) -> Iterator[EarlierLine]:
+        """Yield the lines that the user's own hooks have printed on this node."""
         bundled_run = ""
         for record in records:
             hook = re.fullmatch(_HOOK, record.message)
@@ -80,16 +88,16 @@ class LogTail:
                 continue
             if hook["line"] is None:
                 bundled_run = hook["run"] if hook["bundled"] else ""
-            elif hook["run"] != bundled_run and not re.fullmatch(_OF_GUARD, hook["line"]):
+            elif hook["run"] != bundled_run and not re.fullmatch(_GUARD_LINE, hook["line"]):
                 yield EarlierLine(at_ms, hook["event"], hook["line"])
 
 
-def _regular(path: Path) -> os.stat_result | None:
+def _stat_if_regular(path: Path) -> os.stat_result | None:
     """Return the status of a regular file. Reading a pipe or a terminal would block, or take the lines of others."""
     return path.stat() if os.path.isfile(path) else None
 
 
-def _before(path: Path, end: int, bytes_max: int) -> bytes:
+def _read_before(path: Path, end: int, bytes_max: int) -> bytes:
     """Return at most `bytes_max` bytes before `end`, from the beginning of a line."""
     begin = max(0, end - bytes_max)
     with path.open("rb") as file:
@@ -97,8 +105,8 @@ def _before(path: Path, end: int, bytes_max: int) -> bytes:
     return data.partition(b"\n")[2] if begin else data
 
 
-def _record(line: bytes) -> _Record | None:
-    """Parse a line about a script, as text or JSON; None for any other, such as one that a crash has cut off."""
+def _parse_record(line: bytes) -> _Record | None:
+    """Parse a line about a hook, as text or JSON; None for any other, such as one that a crash has cut off."""
     if b"hook " not in line:
         return None
     try:

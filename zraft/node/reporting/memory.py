@@ -18,7 +18,8 @@ BASE_BYTES = 128 << 20
 COPIES = 7
 """How many copies of the data may be in memory.
 
-They are in the state, in three periods of the log, in pages that change during a snapshot, and in fragmentation.
+They are in the state, in the log of three snapshot periods, in pages that change during a snapshot, and in
+fragmentation.
 """
 PERIODS = 12
 """How many times `snapshot_bytes` of log may also be in memory: a small store's log is several times its size."""

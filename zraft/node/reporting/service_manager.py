@@ -1,6 +1,6 @@
 """Tells systemd that the node is ready, or stops (sd_notify(3)).
 
-Scripts do not inherit ``NOTIFY_SOCKET``: see `hooks.programs`.
+Hooks do not inherit ``NOTIFY_SOCKET``: see `hooks.programs`.
 """
 
 import os

@@ -39,8 +39,10 @@ LOGGED_EVERY_MS = 10_000
 """Within this time, another long call of a machine is logged only if it has taken twice as long."""
 QUERY_MS_MIN = 10_000
 """A query is interrupted after `supervisor.hung_after_ms`, but not before this time."""
-LOOK_EVERY_S, REMINDED_MS_MAX = 0.5, 60_000
-"""How often the watchdog thread checks, and the longest time between two of its log lines about one call."""
+LOOK_EVERY_S = 0.5
+"""How often the watchdog thread checks the present call."""
+REMINDED_MS_MAX = 60_000
+"""The longest time between two log lines of the watchdog thread about one call."""
 RUN_MS = 1
 """For how long consecutive short commands run without a pause, and are timed as one call."""
 _BYTES_SHOWN = 40
@@ -92,7 +94,7 @@ class SlowCalls:
         if self._names:
             signal.signal(_INTERRUPTING, self._interrupt)
             signal.signal(signal.SIGCONT, self._continued)
-            threading.Thread(target=self._look_on, name="calls", daemon=True).start()
+            threading.Thread(target=self._run_watchdog, name="calls", daemon=True).start()
 
     def begin(self, machine: str, kind: str, data: bytes) -> None:
         """Note that a call begins; raise `InvalidRequest` for a query that has been too slow."""
@@ -103,7 +105,7 @@ class SlowCalls:
         until_ms = inf
         if kind == QUERY:
             self._slow_queries.check(machine, data, now)
-            until_ms = now + 2 * self._query_ms_max  # Then it could not be interrupted, and a restart does help.
+            until_ms = now + 2 * self._query_ms_max  # By then the interrupt has failed, and a restart does help.
         self._began_ms = now
         self._call = (machine, kind, data)
         call_record.write(self._record, 0, now, until_ms, self._ended_ms, name)
@@ -141,6 +143,7 @@ class SlowCalls:
         self._closed.set()
 
     def _report(self, call: Call, took_ms: float) -> None:
+        """Record a long call for the status, and log it unless a similar one was just logged."""
         (machine, kind, data), now = call, self._ended_ms
         self.spent_ms += took_ms
         if kind == QUERY and self._has_peers():
@@ -183,18 +186,18 @@ class SlowCalls:
                 " make it faster, or raise supervisor.hung_after_ms"
             )
 
-    def _look_on(self) -> None:
+    def _run_watchdog(self) -> None:
         """Run the watchdog thread: log where a long call is, with backoff, and interrupt an overdue query."""
         main = threading.main_thread().ident or 0
-        seen = 0.0
+        watched_began_ms = 0.0
         due_ms = 0.0
         while not self._closed.wait(LOOK_EVERY_S):
             call = self._call
             began_ms = self._began_ms
             if call is None:
                 continue
-            if began_ms != seen:
-                seen = began_ms
+            if began_ms != watched_began_ms:
+                watched_began_ms = began_ms
                 due_ms = max(2_000 * LOOK_EVERY_S, self._long_ms)
             if (took_ms := boot_ms() - began_ms) >= due_ms:
                 due_ms = took_ms + min(took_ms, REMINDED_MS_MAX)
@@ -205,7 +208,9 @@ class SlowCalls:
 
 
 def _place_within_call(frame: FrameType | None) -> str:
-    """Return the source location in the user's state machine, ignoring the script that has started the node."""
+    """Return the source location in the user's state machine, ignoring the Python script that has started the node."""
     frames = [] if frame is None else list(walk_stack(frame))
-    own = [at for at, (each, _) in enumerate(frames) if each.f_globals.get("__name__") == "zraft.machines.state"]
-    return place_in(reversed(frames[: own[0]])) if own else ""
+    zraft_frames = [
+        at for at, (each, _) in enumerate(frames) if each.f_globals.get("__name__") == "zraft.machines.state"
+    ]
+    return place_in(reversed(frames[: zraft_frames[0]])) if zraft_frames else ""

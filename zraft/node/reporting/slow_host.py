@@ -1,4 +1,4 @@
-"""Notices and logs that the host slows this node."""
+"""Notices and logs that this node is *starved*: it could run, but waits for a CPU on a busy host."""
 
 from collections.abc import Callable
 from math import inf
@@ -23,11 +23,14 @@ class SlowHost:
         self._log = log
         self._logged_at: float | None = None
         self._gap_ms = max(GAP_MS_MIN, election_timeout_ms)
+        """The shortest gap between two turns that counts."""
         self._turn_at = inf
         self._read_at = -inf
         self._starved_at = -inf
         self._total_ms = 0.0
+        """The total wait for a CPU, as last read from `run_queue`."""
         self._starved_ms = 0.0
+        """The wait in the newest gap that was at least half spent waiting for a CPU. It ended at `_starved_at`."""
 
     def turn_began(self, now_ms: float) -> None:
         """Record a turn of the event loop."""
@@ -44,7 +47,7 @@ class SlowHost:
             self._starved_ms = waited_ms
 
     def starved_ms(self, now_ms: float) -> int:
-        """Return the wait in the newest such gap; 0 if there was none lately."""
+        """Return how long the loop waited for a CPU in its newest long gap; 0 if there was none lately."""
         return round(self._starved_ms) if now_ms <= self._starved_at + REMEMBERED_MS else 0
 
     def log(self, slowness: str, now_ms: float) -> None:

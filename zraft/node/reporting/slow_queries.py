@@ -9,12 +9,14 @@ from typing import NamedTuple
 from zraft.errors import InvalidRequest
 from zraft.text import common_prefix
 
-PAUSE_MS_MIN, PAUSE_FACTOR = 30_000, 10
-"""The minimum time for which a slow query is refused, and that time as a multiple of the query's duration."""
+PAUSE_MS_MIN = 30_000
+"""The minimum time for which a slow query is refused."""
+PAUSE_FACTOR = 10
+"""For how long a slow query is refused, as a multiple of its duration."""
 
 
 class _Bar(NamedTuple):
-    """The queries of one machine that are refused."""
+    """A ban: the queries of one machine that are refused."""
 
     query: bytes
     is_prefix: bool
@@ -28,7 +30,7 @@ class SlowQueries:
 
     def __init__(self, slow_ms: float) -> None:
         self._slow_ms = slow_ms
-        self._bars: dict[str, _Bar] = {}
+        self._bans: dict[str, _Bar] = {}
         """The refused queries, by state machine."""
 
     def note(self, machine: str, query: bytes, took_ms: float, now_ms: float) -> None:
@@ -36,20 +38,21 @@ class SlowQueries:
         if took_ms < self._slow_ms:
             return
         until_ms = now_ms + max(PAUSE_MS_MIN, PAUSE_FACTOR * took_ms)
-        bar = self._bars.get(machine)
-        if bar is None or bar.until_ms <= now_ms - took_ms:
-            self._bars[machine] = _Bar(query, False, took_ms, until_ms)
+        ban = self._bans.get(machine)
+        if ban is None or ban.until_ms <= now_ms - took_ms:
+            self._bans[machine] = _Bar(query, False, took_ms, until_ms)
         else:
-            self._bars[machine] = _Bar(common_prefix(bar.query, query), True, took_ms, max(until_ms, bar.until_ms))
+            self._bans[machine] = _Bar(common_prefix(ban.query, query), True, took_ms, max(until_ms, ban.until_ms))
 
     def check(self, machine: str, query: bytes, now_ms: float) -> None:
         """Raise `InvalidRequest` if a query is refused."""
-        bar = self._bars.get(machine)
-        if bar is None or now_ms >= bar.until_ms:
+        ban = self._bans.get(machine)
+        if ban is None or now_ms >= ban.until_ms:
             return
-        if query.startswith(bar.query) if bar.is_prefix else query == bar.query:
+        is_banned = query.startswith(ban.query) if ban.is_prefix else query == ban.query
+        if is_banned:
             raise InvalidRequest(
-                f"the state machine {machine} took {bar.took_ms / 1_000:.1f} s for such a query, which costs a leader"
-                f" its role, so this node refuses it for {(bar.until_ms - now_ms) / 1_000:.0f} s more; make it faster,"
+                f"the state machine {machine} took {ban.took_ms / 1_000:.1f} s for such a query, which costs a leader"
+                f" its role, so this node refuses it for {(ban.until_ms - now_ms) / 1_000:.0f} s more; make it faster,"
                 " or raise the election timeouts"
             )

@@ -13,6 +13,7 @@ class SyncTimes:
     def __init__(self, now_ms: Callable[[], float]) -> None:
         self._now_ms = now_ms
         self._began_at = inf
+        """When the sync in progress began; `inf` if there is none."""
         self._last = self._slowest = -inf, 0.0
         """The end and the duration of the newest sync, and of the slowest recent one."""
 
@@ -34,6 +35,9 @@ class SyncTimes:
         return max(0.0, now_ms - self._began_at, *recent)
 
     def still_complete(self, now_ms: float, patience_ms: float) -> bool:
-        """Return whether syncs complete at about their recent pace, however many a write has to wait for."""
+        """Return whether the disk still completes syncs at about its recent pace, give or take `patience_ms`.
+
+        A write may then take long only because it has to wait for several syncs.
+        """
         ended_at, took_ms = self._last
         return now_ms - (ended_at if self._began_at == inf else self._began_at) < patience_ms + 2 * took_ms

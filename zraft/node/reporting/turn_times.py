@@ -11,7 +11,7 @@ from zraft.node.reporting.slow_host import SlowHost
 
 
 class TurnTimes(msgspec.Struct):
-    """Tells a slow turn from a slow host, and from a slow call of a user's machine."""
+    """Measures each turn, and separates the node's own time from that of a slow host or a user's state machine."""
 
     now_ms: Callable[[], float]
     counters: NodeCounters
