@@ -1,7 +1,7 @@
 """`zraft.run_node`: one node as a child process of the user's program. The child's side is `zraft.cli.embedded`.
 
-The child gets an `Order` on its standard input. On a pipe it reports, a line each, that it is up, and why
-it has failed.
+The child gets an `Order` on its standard input. It answers on a pipe, with one `Report` on a line when it is up, and
+another if it fails.
 """
 
 import json
@@ -228,6 +228,7 @@ class _Child:
         self.ended = threading.Event()
         self._node = node
         self._sent: set[int] = set()
+        """The signals that this process has sent it."""
         self._failure: ZraftError | None = None
         reading, writing = os.pipe()
         try:
@@ -247,7 +248,7 @@ class _Child:
         finally:
             os.close(writing)
         self.pid = self._popen.pid
-        threading.Thread(target=self._follow, args=(order, reading), name=f"zraft node {node}", daemon=True).start()
+        threading.Thread(target=self._watch, args=(order, reading), name=f"zraft node {node}", daemon=True).start()
 
     def send(self, number: int) -> None:
         """Send it a signal, unless it has ended."""
@@ -267,12 +268,13 @@ class _Child:
         if failure is not None:
             raise failure
 
-    def _follow(self, order: bytes, reading: int) -> None:
+    def _watch(self, order: bytes, reading: int) -> None:
+        """Send the order, read the reports until the child exits, and record its failure; runs in the thread."""
         try:
             assert self._popen.stdin is not None
             with suppress(BrokenPipeError), self._popen.stdin as pipe:  # Its exit code says why.
                 pipe.write(order + b"\n")
-            report = self._read(reading)
+            report = self._read_reports(reading)
             self._failure = self._failure_of(self._popen.wait(), report)
             if self._failure is not None and self.is_up:
                 logging.getLogger("zraft").error("%s", self._failure)
@@ -281,7 +283,7 @@ class _Child:
             self.ended.set()
             self.settled.set()
 
-    def _read(self, reading: int) -> Report:
+    def _read_reports(self, reading: int) -> Report:
         """Return the last report. The pipe may stay open after the node's end, in a fork of either process."""
         data = b""
         while True:
@@ -293,9 +295,11 @@ class _Child:
                 self.is_up = True
                 self.settled.set()
             if has_ended:
+                # Only complete lines count. Without any, the report is empty.
                 return decoding.from_json([b"{}", *data.split(b"\n")[:-1]][-1], Report)
 
     def _failure_of(self, code: int, report: Report) -> ZraftError | None:
+        """Return the error for a child with this exit code and last report; None if it has ended as intended."""
         if report.error:
             kind: type[ZraftError] = getattr(errors, report.error, ZraftError)
             return kind(f"{self._node}: {report.message}")
@@ -316,6 +320,7 @@ def _order(config: Config, node: NodeId, reports: int, resets: bool) -> Order:
 
 
 def _loaded_modules(config: Config) -> dict[str, str | list[str]]:
+    """Return where this process has found the modules of the state machines, and the packages above them."""
     found: dict[str, str | list[str]] = {}
     for class_path in config.machines.values():
         for name in accumulate(class_path.partition(":")[0].split("."), "{}.{}".format):

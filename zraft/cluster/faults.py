@@ -1,6 +1,6 @@
-"""Faults for tests: `zraft cluster partition`, `isolate` and `heal`, and what page and monitor do to a node.
+"""Fault injection: `zraft cluster partition`, `isolate` and `heal`, and the faults of the live page and the monitor.
 
-A node drops the messages to and from other nodes as it is told. Every command replaces all earlier cuts.
+A link is *cut* by telling the nodes at its ends to drop each other's messages. Every command replaces all earlier cuts.
 """
 
 from collections.abc import Container, Mapping, Sequence
@@ -30,7 +30,7 @@ _UNDO = "undo with: zraft cluster heal"
 
 
 def targets(settings: Config, *, is_supervised: bool) -> list[NodeId]:
-    """Return the nodes to which page and monitor offer faults: those of the supervisor on this host."""
+    """Return the nodes for which the live page and the monitor offer faults: those of the supervisor on this host."""
     return [node.id for node in settings.nodes] if is_supervised and settings.cluster.faults != "disabled" else []
 
 
@@ -51,9 +51,10 @@ def rows_of(settings: Config) -> Rows:
 
 
 def carry_out(settings: Config, verb: str, node: str) -> str:
-    """Do to a node what that command of ``zraft cluster`` does; return its line.
+    """Run ``zraft cluster VERB NODE`` for the live page or the monitor; return the line about it.
 
-    ``isolate`` and ``reconnect`` change only the links of this node, so that several nodes can be cut off.
+    ``isolate`` and ``reconnect`` change only the links of this node, so that several nodes can be isolated. A node that
+    is reconnected joins the largest group.
     """
     if verb not in ("isolate", "reconnect"):
         grace_s = stop_grace_s(rows_of(settings).values()) if verb in ("stop", "restart") else 0
@@ -61,6 +62,7 @@ def carry_out(settings: Config, verb: str, node: str) -> str:
             return control.ask(verb, node, timeout_s=patience_s(settings) + grace_s).message
     node, answers = resolve_role(settings, node), ask_all(settings)[1]
     sides = groups_of({name: frozenset(each.cut_off_from if each else ()) for name, each in answers.items()})
+    # The present groups without this node, the largest first.
     others = sorted(filter(None, ([name for name in side if name != node] for side in sides)), key=len, reverse=True)
     if verb == "reconnect" and len(others) <= 1:
         return heal(settings, rows_of(settings))

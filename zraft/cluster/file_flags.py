@@ -37,7 +37,7 @@ def with_flags(
 ) -> tuple[str, tuple[str, ...]]:
     """Return the text of `file` with these flags, and notes on the settings that they replace.
 
-    If the format of the file cannot take scripts or machines, the text stays without them.
+    If the format of the file cannot take hooks or machines, the text stays without them.
 
     Raises
     ------
@@ -53,12 +53,14 @@ def with_flags(
 
 
 def save_job(file: Path, text: str, edit: JobEdit, record: JobRecord | None) -> None:
-    """Write the checked `text` that has the `edit`, and the `record` of a new job's shell. The file may be new.
+    """Write the checked `text`, which already contains the `edit`. The file may be new.
+
+    `record` describes the shell in which a new job was given, such as its PATH. It is saved beside the file.
 
     Raises
     ------
     ConfigError
-        One of them cannot be written. An existing file then has its old text.
+        The file or the record cannot be written. An existing file then has its old text.
     """
     if not file.exists():
         RunDirectory(file.parent).write(text)

@@ -1,7 +1,7 @@
 """`zraft init`: makes the secret, and the log with which a cluster of one node begins.
 
 The log has the first membership, so the node needs no list of initial voters, and cannot bootstrap a second cluster
-when its data is gone. It also has the first token, which so exists before the node has ever run.
+when its data is gone. It also has the first join token, so that this exists before the node has ever run.
 """
 
 import os
@@ -50,9 +50,11 @@ def create(machine: Machine, cluster: str) -> tuple[Config, Token]:
     text = machine.text(node, cluster, cluster_id, shared_sections(given))  # What a join will copy.
     settings = machine.checked(text)
     secret = new_pair()
-    pair = new_pair()
+    token_pair = new_pair()
     now_ms = time.time_ns() // 1_000_000
-    first_token = keys.Create(name_of(pair.public), pair.public, keys.JOIN, lasts_ms=LASTS_S * 1_000, now_ms=now_ms)
+    first_token = keys.Create(
+        name_of(token_pair.public), token_pair.public, keys.JOIN, lasts_ms=LASTS_S * 1_000, now_ms=now_ms
+    )
     with machine.locked():
         if os.path.lexists(directory.path / SECRET):
             raise ConfigError(f"{directory.path / SECRET}: is there already; move it away, or choose another --dir")
@@ -64,17 +66,18 @@ def create(machine: Machine, cluster: str) -> tuple[Config, Token]:
             _undo(machine, settings)
             raise
     nodes = {node: machine.endpoints.client}
-    return settings, Token.of(settings, pair, [secret.public], nodes, now_ms + first_token.lasts_ms)
+    return settings, Token.of(settings, token_pair, [secret.public], nodes, now_ms + first_token.lasts_ms)
 
 
 def _write_log(settings: Config, endpoints: Endpoints, first_token: keys.Create) -> None:
+    """Write the first entries: the membership, the feature level and the first join token."""
     node = settings.nodes[0].id
     disk_id = secrets.token_hex(16)
     membership = Membership((node,), disk_ids={node: disk_id}, endpoints={node: endpoints})
     contents = (
         (EntryKind.MEMBERSHIP, encode_membership(membership)),
-        (EntryKind.COMMAND, _own(feature_level.MACHINE, feature_level.encode(FEATURE_LEVEL))),
-        (EntryKind.COMMAND, _own(keys.MACHINE, keys.encode(first_token))),
+        (EntryKind.COMMAND, _own_command(feature_level.MACHINE, feature_level.encode(FEATURE_LEVEL))),
+        (EntryKind.COMMAND, _own_command(keys.MACHINE, keys.encode(first_token))),
     )
     create_from_entries(
         settings.data_directory(node),
@@ -86,7 +89,8 @@ def _write_log(settings: Config, endpoints: Endpoints, first_token: keys.Create)
     )
 
 
-def _own(machine: str, command: bytes) -> bytes:
+def _own_command(machine: str, command: bytes) -> bytes:
+    """Return the data of a log entry with one command from zraft itself, and not from a client."""
     return msgspec.msgpack.encode(Batch(OWN_SESSION, 0, machine, [command]))
 
 

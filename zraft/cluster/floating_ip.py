@@ -1,4 +1,4 @@
-"""``--floating-ip`` of ``zraft init`` and ``zraft join``: checks this host, and writes hooks for the bundled script."""
+"""``--floating-ip`` of ``zraft init`` and ``zraft join``: checks this host, and writes the hooks that hold the IPs."""
 
 import os
 from collections.abc import Iterable, Sequence
@@ -19,11 +19,11 @@ from zraft.system.neighbours import in_use
 from zraft.system.procfs import status_fields
 
 CAPABILITIES = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
-"""What the script needs to add an address and to announce it, with the bits of capabilities(7)."""
+"""What the hook needs to add an address and to announce it, with the bits of capabilities(7)."""
 
 
 def checked(texts: Sequence[str]) -> tuple[FloatingIp, ...]:
-    """Return the values of the flag; raise `ConfigError` if the script could never hold these addresses here."""
+    """Return the values of the flag; raise `ConfigError` if the hook could never hold these addresses here."""
     if [*texts] == [NONE]:
         return ()
     try:
@@ -40,7 +40,8 @@ def checked(texts: Sequence[str]) -> tuple[FloatingIp, ...]:
 def obstacle(addresses: Sequence[FloatingIp], of_cluster: Iterable[str] | None) -> AddressError | None:
     """Return the error for an address that a host has already, as after a typo, or under keepalived; else None.
 
-    Other hosts may have the addresses `of_cluster`. None stands for any address.
+    `of_cluster` are the cluster's own floating IPs, which another host may rightly hold. If it is None, they are
+    unknown, and only this host is checked.
     """
     interfaces = read_interfaces()
     if why := next(filter(None, (each.why_own(interfaces) for each in addresses)), ""):
@@ -59,6 +60,7 @@ def obstacle(addresses: Sequence[FloatingIp], of_cluster: Iterable[str] | None) 
 
 
 def _check_rights() -> None:
+    """Raise `ConfigError` unless the hooks would have the `CAPABILITIES`."""
     if not (status := status_fields(os.getpid())):
         raise ConfigError("needs Linux with /proc; write your own hooks: zraft help leader-scripts")
     # The programs of a user other than root inherit only the ambient capabilities.
@@ -69,9 +71,9 @@ def _check_rights() -> None:
 
 
 def with_hooks(text: str, settings: Config, addresses: Sequence[FloatingIp], edit: JobEdit) -> str:
-    """Return the text of a configuration with the hooks for addresses, then `edit`; `settings` are those of `text`.
+    """Return the text of a configuration with `edit` applied, and with the hooks that hold these addresses.
 
-    Raises `ConfigError` if a variable would replace these hooks.
+    `settings` are those of `text`. Raises `ConfigError` if a variable would replace these hooks.
     """
     for event in ("leader", "follower"):
         if variable := settings.origins.get(f"hooks.{event}"):

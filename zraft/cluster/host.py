@@ -40,8 +40,8 @@ from zraft.wire.sockets import own_address
 _PORTS = 3
 _PORT_MAX = 65_535
 _RESERVED = ("leader", "follower", "supervisor")
-"""Commands take these for something else than a node."""
-_WRITTEN = (
+"""Names that no node may have, because commands give them another meaning."""
+_FIXED_OPTIONS = (
     "nodes",
     "cluster.id",
     "cluster.name",
@@ -50,13 +50,13 @@ _WRITTEN = (
     "security.key",
     "discovery.dns",
 )
-"""Options that must be as they are written here."""
-_FILES = ("lost+found", *(name + end for name in (SECRET, MEMBERS) for end in ("", ".draft")))
-"""What the directory may hold before: it may be a disk of its own, and a join may have been interrupted."""
+"""The options that no environment variable may override, because they must be as this module writes them."""
+_TOLERATED_FILES = ("lost+found", *(name + end for name in (SECRET, MEMBERS) for end in ("", ".draft")))
+"""The files that a new run directory may already hold: it may be a disk of its own, or of an interrupted join."""
 
 
 class Machine(NamedTuple):
-    """What the user has said about the node of this host."""
+    """The host and its node, as the options of ``zraft init`` or ``zraft join`` describe them. Not a state machine."""
 
     directory: RunDirectory
     names: tuple[NodeId, ...]
@@ -65,6 +65,7 @@ class Machine(NamedTuple):
     bind: str | None
     """The address on which it listens, if that is not the one in its endpoints."""
     edit: JobEdit
+    """The flags about the job."""
     environment: dict[str, str]
     choice: Choice = Choice()
     """The state machines of ``--machine``."""
@@ -123,11 +124,11 @@ class Machine(NamedTuple):
         lines = [
             "# One node of a cluster; you may change this file. `zraft help configuration` explains every option.",
             "# Paths are relative to the directory of this file.",
-            *_section("cluster", {"name": cluster, "id": f"{cluster_id:016x}", "faults": "disabled"}),
+            *_yaml_section("cluster", {"name": cluster, "id": f"{cluster_id:016x}", "faults": "disabled"}),
             f"# Only the node of this host. It records the other members in {MEMBERS}.",
             "nodes:",
-            f"  - {{{', '.join(_pairs(own | ({'listen': self.bind} if self.bind else {})))}}}",
-            *(line for name, options in sections.items() for line in _section(name, options)),
+            f"  - {{{', '.join(_yaml_pairs(own | ({'listen': self.bind} if self.bind else {})))}}}",
+            *(line for name, options in sections.items() for line in _yaml_section(name, options)),
             *places_and_scripts(self.edit, self.directory.file),
         ]
         taken_over = shared.get("machines", {})
@@ -143,7 +144,7 @@ class Machine(NamedTuple):
         return floating_ip.with_hooks(text, settings, self.floating_ips, edit)
 
     def check_free(self, of_cluster: Iterable[str] | None, note: Callable[[str], None] | None = None) -> None:
-        """Raise `ConfigError` if a host has a floating IP that is not `of_cluster`; or, with `note`, only say so."""
+        """Raise `ConfigError` if a floating IP is in use; with `note`, only say so. See `floating_ip.obstacle`."""
         error = floating_ip.obstacle(self.floating_ips, of_cluster) if self.floating_ips else None
         if error is None:
             return
@@ -154,7 +155,7 @@ class Machine(NamedTuple):
     def checked(self, text: str) -> Config:
         """Return the configuration with this text; raise `ConfigError` if its node could not start here."""
         settings = launch.check_text(self.directory.file, self.environment, self.edit, text)
-        for key in _WRITTEN:
+        for key in _FIXED_OPTIONS:
             if key in settings.origins:
                 raise ConfigError(
                     f"{settings.origins[key]}: would take the place of what this command writes; unset it"
@@ -170,7 +171,7 @@ class Machine(NamedTuple):
         """Hold the lock of the directory, which must have no node yet. If nothing is written, it is left as it was."""
         directory = self.directory
         existed = self.directory.path.exists()
-        lock = directory.open(_FILES)
+        lock = directory.open(_TOLERATED_FILES)
         try:
             if directory.file.exists():
                 raise ConfigError(f"{directory.path}: another command has just put a node here; see zraft status")
@@ -206,11 +207,11 @@ class Machine(NamedTuple):
         return launch.detach(prepared, timeout_s=timeout_s, process_start_ms=process_start_ms)
 
 
-def _section(name: str, options: Mapping[str, Any]) -> list[str]:
-    return [f"{name}:", *(f"  {pair}" for pair in _pairs(options))]
+def _yaml_section(name: str, options: Mapping[str, Any]) -> list[str]:
+    return [f"{name}:", *(f"  {pair}" for pair in _yaml_pairs(options))]
 
 
-def _pairs(options: Mapping[str, Any]) -> list[str]:
+def _yaml_pairs(options: Mapping[str, Any]) -> list[str]:
     return [f"{key if key.isidentifier() else json.dumps(key)}: {json.dumps(value)}" for key, value in options.items()]
 
 
@@ -231,7 +232,8 @@ def endpoints_at(listen: str, option: str = "--listen") -> Endpoints:
     """Return the three endpoints for the value of ``--listen``, or of another `option`."""
     listen = listen.strip().removesuffix("/")
     place = listen.rpartition("://")[2]
-    host, port = place.rsplit(":", 1) if re.search(r"^[^:]*:\d*$|\]:\d*$", place) else (place, "")
+    has_port = re.search(r"^[^:]*:\d*$|\]:\d*$", place)  # HOST:PORT or [IPv6]:PORT, but not a bare IPv6 address.
+    host, port = place.rsplit(":", 1) if has_port else (place, "")
     if host in ("0.0.0.0", "*", "[::]", "::", ""):  # noqa: S104 - refused
         raise ConfigError(
             f"{option} {listen}: the other hosts connect to this address, so it must be one of this host, such as"

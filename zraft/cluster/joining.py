@@ -39,7 +39,7 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
         The directory holds something else, the node could not start, or the cluster does not let it in.
     """
     if machine.directory.file.exists():
-        return _keep_flags(machine, _entered(machine, token), note)
+        return _keep_flags(machine, _existing_config(machine, token), note)
     machine.checked(machine.text(machine.names[0], token.cluster, token.cluster_id, {}))
     machine.check_free(None)
     with machine.locked():
@@ -64,6 +64,7 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
 def _compare_addresses(
     machine: Machine, settings: Config, others: Mapping[str, addresses.Setup], note: Callable[[str], None]
 ) -> None:
+    """Call `note` if the floating IPs of this node differ from those of `others`."""
     own = {
         settings.nodes[0].id: addresses.setup_of(
             Job.of(settings.hooks).ips, has_service=Job.of(settings.hooks).has_service_behind_ips
@@ -73,7 +74,7 @@ def _compare_addresses(
         note(difference)
 
 
-def _entered(machine: Machine, token: Token) -> Config:
+def _existing_config(machine: Machine, token: Token) -> Config:
     """Return the configuration that an earlier join has written; raise `ConfigError` if it is of another node."""
     settings = config.load(machine.directory.file, env=machine.environment)
     path = machine.directory.path
@@ -83,7 +84,8 @@ def _entered(machine: Machine, token: Token) -> Config:
             " which is left as it is; choose another directory with --dir"
         )
     own = settings.nodes[0]
-    if own.peer != machine.endpoints.peer or machine.names[1:] == () and machine.names[0] != own.id:
+    # There is exactly one name if the user has chosen it with --id.
+    if own.peer != machine.endpoints.peer or (machine.names[1:] == () and machine.names[0] != own.id):
         raise ConfigError(
             f"{path}: holds the node {own.id} of this cluster already, at {own.peer}; for another node on this host,"
             " choose another directory with --dir"
@@ -153,23 +155,23 @@ def ensure_running(machine: Machine, settings: Config, timeout_s: float, process
 def await_vote(settings: Config, timeout_s: float, say: Callable[[str], None]) -> Members:
     """Wait until the running node votes, or only waits for its promotion; return the members.
 
-    `say` gets the progress. `timeout_s` is how long there may be none.
+    `say` gets the progress. `timeout_s` is how long to wait without any progress.
     """
     node = settings.nodes[0].id
     with Client(settings, timeout_s=timeout_s) as client:
-        _own(settings, client.members.list())
+        _own_member(settings, client.members.list())
         try:
             for line in resize.progress(client, [node], timeout_s):
                 say(line)
         except Unavailable as error:
-            if _own(settings, known := client.members.list()).answers:
+            if _own_member(settings, known := client.members.list()).answers:
                 raise
-            raise Unavailable(_unreachable(settings, known.leader)) from error
-        _own(settings, known := client.members.list())
+            raise Unavailable(_unreachable_message(settings, known.leader)) from error
+        _own_member(settings, known := client.members.list())
     return known
 
 
-def _own(settings: Config, known: Members) -> Member:
+def _own_member(settings: Config, known: Members) -> Member:
     """Return the node of this host; raise `InvalidRequest` if it cannot take part as it is."""
     node = settings.nodes[0].id
     own = next((each for each in known.members if each.node == node), None)
@@ -185,7 +187,7 @@ def _own(settings: Config, known: Members) -> Member:
     return own
 
 
-def _unreachable(settings: Config, leader: NodeId) -> str:
+def _unreachable_message(settings: Config, leader: NodeId) -> str:
     own = settings.nodes[0]
     return (
         f"{own.id} is running, but the leader {leader} gets no answer from {own.peer}; let the hosts reach each other's"

@@ -98,9 +98,9 @@ class UpOptions(NamedTuple):
     """Port of the first node's gateway; None to leave the configuration as it is."""
     machines: Choice = Choice()
     tries_machines: bool = True
-    """False if the classes have just been tried."""
+    """Whether to check that the classes of the state machines load; False if that has just been done."""
     own_line: tuple[str, ...] = ()
-    """The command line of this process, if it goes on running beside the health check."""
+    """The command line of this process, if it keeps running. A health check that searches processes may match it."""
     is_quiet: bool = False
     """Whether the notes leave out the warnings about the configuration, since the monitor prints them."""
 
@@ -128,7 +128,7 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
     Raises
     ------
     ConfigError
-        The options, the configuration or the scripts are invalid, or the cluster is already running.
+        The options, the configuration or the hooks are invalid, or the cluster is already running.
     """
     environment = _environment(options, environment)
     _check_options(options, environment)
@@ -142,6 +142,7 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
 
 
 def _prepare_file(file: Path, options: UpOptions, environment: dict[str, str]) -> Launch:
+    """Check a cluster that has its own configuration file, and take its lock."""
     text = read_text(file, "the configuration")
     settings = load_supervised(file, environment, text)
     if listens(settings.supervisor.control):
@@ -271,10 +272,17 @@ def supervise(
     clock = None if is_under_honcho else time.time
     prefixer = Prefixer(names, colour=wants_colour(fd, launch.environment), clock=clock)
     output = RotatingFile(log, LOG_BYTES_MAX, (fd, 2)) if log else fd
-    printer = (QuietPrinter if quiet else BriefPrinter if steps else Printer)(output, prefixer)
+    printer_class: type[Printer]
+    if quiet:
+        printer_class = QuietPrinter
+    elif steps:
+        printer_class = BriefPrinter
+    else:
+        printer_class = Printer
+    printer = printer_class(output, prefixer)
     for note in (*launch.notes, *summary.start_lines(launch.settings, is_for_log=log is not None)):
         printer.plain(note)
-    echoes = bool(steps) or quiet or not (log or logs_output(launch.settings))
+    shows_hook_output = bool(steps) or quiet or not (log or logs_output(launch.settings))
     if isinstance(printer, BriefPrinter):
         printer.next_steps = steps
         printer.plain(starting_line(launch.settings))
@@ -287,7 +295,7 @@ def supervise(
             supervisor = Supervisor(
                 launch.settings,
                 printer,
-                environment=launch.environment | ({echo.VARIABLE: echo.Form.TYPED} if echoes else {}),
+                environment=launch.environment | ({echo.VARIABLE: echo.Form.TYPED} if shows_hook_output else {}),
                 process_start_ms=process_start_ms,
                 record=processes.add,
                 report=VerdictLines(printer.plain).look if steps and not launch.settings.spans_hosts else None,
@@ -365,7 +373,7 @@ def stop_notes(settings: Config, where: str) -> list[str]:
 
 
 def await_script(settings: Config, began: float, timeout_s: float, where: str) -> str:
-    """Return a line once the user's leader script is ready, or an empty one without a script; else raise `ZraftError`.
+    """Return a line once the user's job is ready, or an empty one without a job; else raise `ZraftError`.
 
     `where` is what commands need to find this cluster.
     """
@@ -401,7 +409,7 @@ def stop(settings: Config) -> str:
     with ControlClient.of(settings) as client:
         pid = client.ask("status", timeout_s=_ANSWER_S).pid
         exits = [Release(path) for path in lock_files(settings)]
-        # First the nodes wait for their scripts, then the supervisor does, before it gives up what cannot be ended.
+        # First the nodes wait for their hooks, then the supervisor does, before it gives up what cannot be ended.
         timeout_s = patience_s(settings) + settings.hooks.short_stopping_ms / 1_000
         with _telling_what_runs(settings, timeout_s):
             reply = ask_to_stop(client, settings, "down", None, timeout_s)
@@ -432,7 +440,7 @@ def _tell_what_runs(settings: Config, left_s: float) -> None:
 
 
 def patience_s(settings: Config) -> float:
-    """Return how long a command waits for nodes to start or to stop, with their scripts but without a stop grace."""
+    """Return how long a command waits for nodes to start or to stop, with their hooks but without a stop grace."""
     return settings.hooks.short_stopping_ms / 1_000 + 2 * _EXIT_MARGIN_S
 
 
@@ -440,6 +448,7 @@ def patience_s(settings: Config) -> float:
 
 
 def _check_options(options: UpOptions, environment: dict[str, str]) -> None:
+    """Raise `ConfigError` for options that do not go together, or are out of range."""
     if options.file is not None and (options.nodes is not None or options.fresh):
         flag = "--fresh" if options.fresh else "--nodes"
         refusal = f"{flag} is for a run directory; {options.file} defines its own nodes and their data"
@@ -488,7 +497,11 @@ def check_text(file: Path, environment: dict[str, str], edit: JobEdit, text: str
 
 
 def _environment(options: UpOptions, own: dict[str, str]) -> dict[str, str]:
-    """Return the variables of the nodes, still with all flags. A detached supervisor inherits those of its command."""
+    """Return the environment of the nodes: `own`, the variables of ``--env-file``, and all flags about the job.
+
+    `_pass_on_flags` later removes the flags that the file keeps. A detached supervisor inherits the flags of its
+    command.
+    """
     inherited = Additions.of(own)
     file = options.env_file
     defaults = {"cluster.faults": "enabled", **({} if options.file else packaged_scripts())}
@@ -525,6 +538,7 @@ def _clear(
 
 
 def _notes(settings: Config, options: UpOptions, environment: dict[str, str], warnings: list[str]) -> tuple[str, ...]:
+    """Return the notes and warnings to print before a start."""
     found = [] if options.is_quiet else list(settings.warnings)
     found += [*warnings, *unread_variables(settings, options.edit.flags_with_lines, os.environ)]
     found += jobshell.start_warnings(settings, environment)

@@ -1,8 +1,8 @@
 """``zraft member move``: tells one host where members are now, while no leader can store that.
 
-It writes orders beside ``membership.file``, and the new endpoints of the host's own node into its configuration. The
-node follows the orders, also while it runs. The next leader puts them into the log; see
-`zraft.replica.membership.moves`.
+An *order* tells a node the new endpoints of a member. The command writes orders beside ``membership.file``, and the new
+endpoints of the host's own node into its configuration. The node follows the orders, also while it runs. The next
+leader puts them into the log; see `zraft.replica.membership.moves`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -45,6 +45,7 @@ def order(config: Config, moves: Mapping[NodeId, Endpoints], environment: Mappin
     listed = {each.id: Endpoints(each.peer, each.client, each.events) for each in config.nodes}
     logged = listed | read_members(config)
     orders = read_orders(config)
+    # Where each member is now: by the log, overridden by earlier orders that still apply, and by the configuration.
     present = logged | {node: each.to for node, each in orders.items() if each.old == logged.get(node)} | listed
     _check(moves, present)
     _refuse_if_answering(config, {node: logged[node] for node, to in moves.items() if to != logged[node]}, moves)
@@ -61,6 +62,7 @@ def order(config: Config, moves: Mapping[NodeId, Endpoints], environment: Mappin
 
 
 def _check_kind(config: Config) -> None:
+    """Raise `ConfigError` unless the cluster was made with ``zraft init`` and ``zraft join``."""
     if config.discovery.dns is not None:
         raise ConfigError(f"the nodes are found by {config.source}, at whichever address; there is nothing to move")
     if not config.spans_hosts:
@@ -71,6 +73,7 @@ def _check_kind(config: Config) -> None:
 
 
 def _check(moves: Mapping[NodeId, Endpoints], present: Mapping[NodeId, Endpoints]) -> None:
+    """Raise `InvalidRequest` for an unknown member, or if two members would share an endpoint."""
     if unknown := [node for node in moves if node not in present]:
         raise InvalidRequest(f"{', '.join(unknown)}: no such member; this host knows {', '.join(present)}")
     owners: dict[str, NodeId] = {}
@@ -83,6 +86,7 @@ def _check(moves: Mapping[NodeId, Endpoints], present: Mapping[NodeId, Endpoints
 
 
 def _refuse_if_answering(config: Config, old: Mapping[NodeId, Endpoints], moves: Mapping[NodeId, Endpoints]) -> None:
+    """Raise `InvalidRequest` if a member that is to move still answers at its `old` address."""
     clients = {node: at.client for node, at in old.items()}
     for node, reply in ask(config.cluster_id, clients, StatusRequest, TIMEOUT_S, keyring=keyring_of(config)).items():
         status = reply and read_status(reply.result)

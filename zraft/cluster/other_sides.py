@@ -1,4 +1,8 @@
-"""Asks the other members before a recovery or restore: one host cannot tell whether the cluster goes on elsewhere."""
+"""Asks the other members before a recovery or restore: one host cannot tell whether the cluster goes on elsewhere.
+
+Each recovery begins a new generation of the cluster, and the nodes of one generation are a *side*. A side is *related*
+if it shares a data directory, by its disk id, with the members that this host knows. It *serves* if it has a leader.
+"""
 
 import time
 from collections.abc import Iterator, Sequence
@@ -15,6 +19,7 @@ from zraft.wire.requests import Status, StatusRequest
 from zraft.wire.sides import side_of
 
 AGAIN_S = 0.1
+"""The time between two rounds of questions."""
 PATIENCE_TIMEOUTS = 2
 """For how many election timeouts a node may still name a leader that has just lost its quorum."""
 
@@ -39,7 +44,7 @@ def refuse_if_served(config: Config, hosts: Sequence[MemberHost]) -> list[str]:
 
 
 def refuse_restore_if_served(config: Config) -> list[str]:
-    """Do the same before a restore into the directory of a member. What cannot be asked is only a warning."""
+    """Do as `refuse_if_served`, before a restore into a member's directory. Failing to ask is only a warning."""
     if config.membership.file is None:
         return []
     node = config.nodes[0].id
@@ -77,9 +82,13 @@ def _still_running(nodes: Sequence[NodeId]) -> list[str]:
 def _ask_until_settled(config: Config, hosts: Sequence[MemberHost]) -> _Answers:
     """Wait for a leader without a quorum to step down, and for a majority without a leader to elect one."""
     until = time.monotonic() + PATIENCE_TIMEOUTS * config.election.timeout_upper_ms / 1_000
-    unplaced = sorted({host.node for host in hosts} - {host.node for host in hosts if host.endpoints is not None})
+    without_address = sorted(
+        {host.node for host in hosts} - {host.node for host in hosts if host.endpoints is not None}
+    )
     while True:
-        warnings = [f"{node} was not asked whether it serves, since this host lacks its address" for node in unplaced]
+        warnings = [
+            f"{node} was not asked whether it serves, since this host lacks its address" for node in without_address
+        ]
         statuses = list(_related(config, hosts, warnings))
         leader = next(filter(None, (side_of(each).leader for each in statuses)), None)
         running = [*dict.fromkeys(each.node for each in statuses if not each.stays_out and each.last_index)]
@@ -93,7 +102,7 @@ def _ask_until_settled(config: Config, hosts: Sequence[MemberHost]) -> _Answers:
 
 
 def _related(config: Config, hosts: Sequence[MemberHost], warnings: list[str]) -> Iterator[Status]:
-    """Yield the status of each node that answers and is no stranger. A node up to version 0.11 counts as related."""
+    """Yield the status of each node of a related side that answers. A node up to version 0.11 counts as related."""
     disk_ids = {host.disk_id for host in hosts if host.disk_id}
     left = {(host.node, host.endpoints.client) for host in hosts if host.endpoints is not None}
     while left:

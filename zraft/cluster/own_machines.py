@@ -42,12 +42,12 @@ def check_machines(settings: Config, choice: Choice, environment: Mapping[str, s
         lines = done.stdout.decode().splitlines() or [
             f"{classes}: cannot be loaded: {describe_exit(done.returncode, '')}"
         ]
-        raise ConfigError(*(_by_option(line, settings, choice) for line in lines))
+        raise ConfigError(*(_blame_option(line, settings, choice) for line in lines))
     return done.stdout.decode().splitlines()
 
 
-def _by_option(line: str, settings: Config, choice: Choice) -> str:
-    """Return a mistake with ``--machine`` as its place if the machine is from there: the file does not have it yet."""
+def _blame_option(line: str, settings: Config, choice: Choice) -> str:
+    """Return an error line with ``--machine`` as its source, if the machine is from that option and not the file."""
     for name, class_path in choice.machines.items():
         place = f"{settings.origins.get('machines', settings.path)}: machines.{name}: "
         if line.startswith(place):

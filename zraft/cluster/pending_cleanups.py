@@ -1,8 +1,11 @@
 """Finds the services that a stop, a restart or a removal of nodes may leave up.
 
-A node reports its pending cleanups only while it runs and is a member, so the command that ends this must tell the
-user. For a node that has exited, the command reads the recorded runs of its hooks, as the node does at its next start.
-That needs nothing from the supervisor, which may run an older version.
+A *cleanup* is the run of the follower or stop hook that stops what the leader hook has started. Until it succeeds, it
+is *pending*, and the node records it as a `Debt`.
+
+A node reports its pending cleanups only while it runs and is a member, so the command that stops or removes it must
+tell the user. For a node that has exited, the command reads the recorded runs of its hooks, as the node does at its
+next start. That needs nothing from the supervisor, which may run an older version.
 """
 
 import os
@@ -70,7 +73,7 @@ class PendingCleanup(NamedTuple):
     hook: str
     """The user's hooks that stop the service, such as ``follower``."""
     advice: str = ""
-    """How to stop the service, with the command; empty if its release is unknown."""
+    """How to stop the service, with the command; empty if the release in which it was started is unknown."""
     error: str = ""
     """Why the node's files cannot be read."""
 
@@ -126,6 +129,7 @@ def data_directory(node: NodeId, report: Report) -> Path:
 
 
 def _recorded_runs(directory: Path) -> list[Event]:
+    """Return the `hook` events in the event files of a data directory."""
     folder = directory / "events"
     try:
         names = sorted(name for name in os.listdir(folder) if name.startswith("hooks-"))
@@ -164,7 +168,7 @@ def of_running_node(node: NodeId, report: Report, status: Status | None) -> list
 
 
 def of_removed_node(node: NodeId, report: Report, status: Status | None) -> list[PendingCleanup]:
-    """Return the same for a node that is no member any more, and so must not have the job."""
+    """Return the pending cleanup of a node that is no member any more. If it still has the job, that counts too."""
     hook = cleanup_hook(report)
     if hook and status is not None and status.condition is not None and status.condition.is_holder:
         return [PendingCleanup(node, Progress.UNFINISHED, hook)]
@@ -193,7 +197,7 @@ def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> li
 
 
 def _has_last_cleanup_failed(directory: Path) -> bool:
-    """Return whether the last cleanup has left a run behind. A new run takes that over, so the status hides it."""
+    """Return whether the last cleanup has left a run pending. A new run takes that over, so the status hides it."""
     runs = [data_as(event, HookEvent) for event in _recorded_runs(directory)]
     cleanups = [run for run in runs if run is None or (run.event in CLEANERS and run.is_over)]
     if not cleanups:
@@ -209,6 +213,7 @@ def is_retrying_at_startup(status: Status) -> bool:
 
 
 def _debts_at_start(status: Status) -> list[Debt]:
+    """Return the cleanups that were pending when the node's present process started."""
     return convert(convert(status.settings, Report).debts_at_start, list[Debt]) if status.settings else []
 
 
@@ -220,15 +225,15 @@ def is_giving_job_up(status: Status) -> bool:
 
 def status_after(settings: Config, node: NodeId, is_busy: Callable[[Status], bool], within_s: float) -> Status | None:
     """Return the status of a node once it is no longer busy, or after `within_s`; None if it does not answer."""
-    began = answered = monotonic()
+    began = answered_at = monotonic()
     while True:
         status = ask_statuses(settings, [node], settings=True)[node]
         now = monotonic()
-        if status is None and now >= answered + _ANSWER_S:
+        if status is None and now >= answered_at + _ANSWER_S:
             return None
         if status is not None and (not is_busy(status) or now >= began + within_s):
             return status
-        answered = answered if status is None else now
+        answered_at = answered_at if status is None else now
         time.sleep(POLL_S)  # The pending cleanups are part of the status, and no event tells of them.
 
 
@@ -267,7 +272,7 @@ class CleanupCheck:
         ]
 
     def after_restart(self) -> list[str]:
-        """Return the same for the nodes that have restarted since, or have exited and not come back."""
+        """Return a text for each service left by the nodes that have restarted since, or exited and not come back."""
         return [each.text for each in self._of_restarted_nodes()] if self._reports else []
 
     def _of_restarted_nodes(self) -> Iterator[PendingCleanup | OldService]:

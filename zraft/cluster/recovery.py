@@ -9,14 +9,16 @@ does not have are lost, even if they were acknowledged. The other nodes join aga
 **Old data is never changed.** A new data directory is written completely next to the old one, and renamed at the end.
 A recovery sets the old directories of all members aside: it renames them, and deletes none.
 
-**Numbers leap**, so that no fencing token is given out twice; see `zraft.machines.leap`.
+**Numbers leap.** Terms, indexes and revisions jump far ahead, so that no fencing token is given out twice; see
+`zraft.machines.leap`.
 
 **Sessions.** A restored cluster has another cluster id, so no client of the old cluster can use its session there: all
 sessions are ended. A recovered cluster keeps its id, and clients repeat open requests under their old sessions. These
 are kept, so that a command that the survivor has applied is answered and not applied again. Without the leap of the
 index, the number of a session that was registered in a lost entry could be given to another client.
 
-**A recovery begins a generation**, since members that were believed lost may come back; see
+**A recovery begins a new generation** of the cluster, whose nodes refuse to work with those of the old one. That is
+needed because members that were believed lost may come back; see
 `zraft.replica.membership.generations`. The survivor also gets a new disk_id, and has no members but itself.
 
 **A crash never leaves two clusters.** The steps of a recovery are ordered so that a crash between two of them leaves
@@ -92,7 +94,7 @@ class Survivor(msgspec.Struct):
     entries: list[Entry] = []
     """The entries that its log still has."""
     snapshot: Snapshot | None = None
-    """The newest intact one."""
+    """Its newest intact snapshot."""
     membership: Membership | None = None
     """The membership at the end of the node's log; None for the bootstrap membership."""
     mark: Mark = UNMARKED
@@ -152,6 +154,7 @@ def find(config: Config, progress: Callable[[str], None]) -> list[Survivor]:
 def _read(
     fs: OsFileSystem, directory: Path, cluster_id: int, node: NodeId, progress: Callable[[str], None]
 ) -> Survivor:
+    """Read one data directory. Damage is not raised, but recorded in the result."""
     survivor = Survivor(node, directory, fs)
     try:
         found = Recovery(fs, cluster_id, node, progress).run()
@@ -312,7 +315,7 @@ def plan(config: Config, survivors: Iterable[Survivor], node: NodeId | None = No
         raise _no_readable_log(config, survivors)
     best = max(readable, key=lambda survivor: survivor.last)
     membership = best.membership or Membership(config.initial_voters)
-    here = {
+    usable = {
         survivor.node
         for survivor in readable
         if survivor.can_go_on and membership.disk_ids.get(survivor.node, survivor.disk_id) == survivor.disk_id
@@ -323,10 +326,10 @@ def plan(config: Config, survivors: Iterable[Survivor], node: NodeId | None = No
             f"{config.storage.directory}: the logs here are empty and name no voters; put back the data directories"
             " that were moved away"
         )
-    if all(2 * len(here & set(half)) > len(half) for half in halves):
+    if all(2 * len(usable & set(half)) > len(half) for half in halves):
         raise InvalidRequest(
-            f"the quorum is not lost: the complete logs of {', '.join(sorted(here))} are here, a majority of the voters"
-            f" {', '.join(membership.voters)}; start them with: zraft cluster up"
+            f"the quorum is not lost: the complete logs of {', '.join(sorted(usable))} are here, a majority of the"
+            f" voters {', '.join(membership.voters)}; start them with: zraft cluster up"
         )
     chosen = best if node is None else next((each for each in readable if each.node == node), None)
     if chosen is None:
@@ -422,8 +425,8 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
     chosen = plan.chosen
     machines = read_state(config, chosen)
     found = (chosen, *plan.others)
-    known = [number for each in found for number in (each.term, *each.last, *each.lost, each.mark.rival.time_us)]
-    target = _target(max(machines.highest_number, *known))
+    used_numbers = [number for each in found for number in (each.term, *each.last, *each.lost, each.mark.rival.time_us)]
+    target = _leap_target_now(max(machines.highest_number, *used_numbers))
     mark = chosen.mark.recovered(new_generation(target, secrets.SystemRandom()), known_hosts(config, found))
     disk_id = secrets.token_hex(16)
     own = config.node(chosen.node)
@@ -541,22 +544,22 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
             " from, and the nodes of the two must not mix; set another name, or another id, such as"
             f' cluster: {{id: "{secrets.token_hex(8)}"}}'
         )
-    places = {node.id: directory / node.id for node in config.nodes}
-    written = _interrupted_restore(places)
-    for place in () if written else places.values():
+    directories = {node.id: directory / node.id for node in config.nodes}
+    written = _interrupted_restore(directories)
+    for place in () if written else directories.values():
         data_directory.refuse_if_used(place)
     machines = Machines(mount(config)[0])
     machines.restore(saved.pieces())
     disk_ids = {node: str(verify(OsFileSystem(at, writable=False)).disk_id) for node, at in written.items()}
-    disk_ids = disk_ids or {node: secrets.token_hex(16) for node in places}
-    target = _earlier_target(config, places, written)
-    target = target if target > machines.highest_number else _target(machines.highest_number)
+    disk_ids = disk_ids or {node: secrets.token_hex(16) for node in directories}
+    target = _earlier_target(config, directories, written)
+    target = target if target > machines.highest_number else _leap_target_now(machines.highest_number)
     snapshot, pieces = new_cluster_snapshot(machines, disk_ids, {}, target, keeps_sessions=False)
     if written:
-        _finish_restore(config, places, written, snapshot)
+        _finish_restore(config, directories, written, snapshot)
         return snapshot
     with ExitStack() as stack:
-        for node, place in places.items():
+        for node, place in directories.items():
             create_from_snapshot(
                 stack.enter_context(data_directory.beside(place, RESTORING)),
                 snapshot,
@@ -566,7 +569,7 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
                 disk_id=disk_ids[node],
                 segment_bytes=config.storage.segment_bytes,
             )
-    for place in places.values():
+    for place in directories.values():
         data_directory.rename_into_place(place, RESTORING)
     return snapshot
 
@@ -606,7 +609,8 @@ def _finish_restore(
 # -- used by both ------------------------------------------------------------------------------------------------------
 
 
-def _target(highest: int) -> int:
+def _leap_target_now(highest: int) -> int:
+    """Return the number to leap to, by the present time. `highest` is the highest number known to be used."""
     return leap_target(highest, time.time_ns() // 1_000, secrets.SystemRandom())
 
 

@@ -99,15 +99,15 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[Mem
 
 
 def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
-    """Start a node of this host without its data, if they are bad; return a line about it, or an empty text.
+    """Start a node of this host without its data, if that is bad; return a line about it, or an empty text.
 
-    They are bad if the node has failed because of them, or differs from a majority. Its data directory is renamed.
-    `client.members.renew` then lets the node join again.
+    The data is bad if the node has failed because of it, or has diverged from a majority. Its data directory is
+    renamed. `client.members.renew` then lets the node join again.
 
     Raises
     ------
     InvalidRequest
-        The node differs, and cannot be started again from here, or the others cannot do without it.
+        The node has diverged, and cannot be started again from here, or the others cannot do without it.
     """
     differs = _differs(settings, node, timeout_s)
     with ControlClient.of(settings) as supervisor:
@@ -135,7 +135,7 @@ def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
 def _await_loss(settings: Config, node: NodeId, timeout_s: float) -> None:
     """Wait until the leader knows that a node has lost its data.
 
-    Until then it goes by the last answer of the old process.
+    Until then, the leader relies on the last answer of the old process.
     """
     until = time.monotonic() + timeout_s
     with Client(settings, timeout_s=timeout_s) as client:
@@ -187,7 +187,8 @@ def failures_allowed(known: Members) -> str:
     spare = may_fail(known)
     silent = [each.node for each in voters if not each.answers or each.lost_data]
     names = ", ".join(each.node for each in voters) + (f"; down: {', '.join(silent)}" if silent else "")
-    text = f"{len(voters)} voter{'s' * (len(voters) > 1)} ({names}): {_tolerance(spare)}"
+    noun = "voters" if len(voters) > 1 else "voter"
+    text = f"{len(voters)} {noun} ({names}): {_tolerance(spare)}"
     return text if spare or silent else f"{text}; three voters tolerate one"
 
 

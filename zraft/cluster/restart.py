@@ -57,8 +57,10 @@ def restart(
 ) -> Iterator[str | Note]:
     """Restart one node, or all, and yield the lines to print.
 
-    No node is stopped if the file cannot be applied, or if the restart would end the leader script during a pause.
-    `progress` is for a change of the job: it gets each restarted node, and neither these nor ``hooks`` get lines.
+    No node is stopped if the file cannot be applied, or if the restart would end the job while hooks are paused.
+
+    `progress` is given by ``zraft job set``, and is called with each restarted node. There are then no lines about the
+    restarted nodes, or about changes under ``hooks``.
     """
     with ControlClient.of(settings) as control:
         if holder := _paused_holder(drift.running(settings)):
@@ -66,7 +68,9 @@ def restart(
             if node in (None, holder) and _runs_here(control, holder, timeout_s):
                 raise _holder_refusal(holder)
         reloaded = _reload(control, node, timeout_s)
-        node, changes, timeout_s = reloaded.node, reloaded.changes, max(timeout_s, 2 * reloaded.stop_ms / 1_000)
+        node = reloaded.node
+        changes = reloaded.changes
+        timeout_s = max(timeout_s, 2 * reloaded.stop_ms / 1_000)
         before = drift.reports(_ask(settings, node))
 
         def after_each(name: NodeId) -> None:
@@ -81,17 +85,19 @@ def restart(
             yield ask_to_stop(control, settings, "restart", node, timeout_s).message
             after_each(node)
     after = _ask(settings, node)
-    ignored: set[str] = set()
+    ignored_overrides: set[str] = set()
     for name, report in drift.reports(after).items():
         for key, old, new in differences(before.get(name, report).settings, report.settings):
             changes[key] = describe_change(key, old, new)
-        ignored |= {
+        ignored_overrides |= {
             new.origin for _, _, new in differences(report.settings, settings_of(settings, name)) if new.beats_file
         }
     yield from (f"changed {change}" for key, change in changes.items() if not (progress and key.startswith("hooks.")))
     if node is None and any(key.endswith(".http") for key in changes):
         yield from addresses(settings, _waiting_gateways(settings))
-    yield from (Note(f"{each} of this shell counts only after zraft cluster down and up") for each in sorted(ignored))
+    yield from (
+        Note(f"{each} of this shell counts only after zraft cluster down and up") for each in sorted(ignored_overrides)
+    )
     yield from map(Note, (*reloaded.notes, *drift.by_text(drift.file_warnings(settings, after))))
 
 
@@ -111,14 +117,14 @@ def _waiting_gateways(settings: Config) -> set[NodeId]:
 
 
 def _paused_holder(answers: drift.Answers) -> NodeId | None:
-    """Return the holder of the script lease if scripts are paused. It need not be the leader."""
+    """Return the holder of the script lease if hooks are paused. It need not be the leader."""
     newest = max(main_side(answers.values()), key=lambda status: status.last_applied, default=None)
     lease = None if newest is None else newest.office
     if lease is None or lease.node is None or not lease.paused:
         return None
     own = answers.get(lease.node)
     if own is not None and own.script is None:
-        return None  # It has run no leader script since its start, so a restart ends none.
+        return None  # It has run no job since its start, so a restart ends none.
     return lease.node
 
 
@@ -136,6 +142,7 @@ def _holder_refusal(holder: NodeId) -> InvalidRequest:
 
 
 def _reload(control: ControlClient, node: NodeId | None, timeout_s: float) -> _Reloaded:
+    """Have the supervisor read its file again; raise `NothingRestarted` if it refuses the file."""
     try:
         return decoding.convert(control.ask("reload", node, timeout_s=timeout_s).result, _Reloaded)
     except InvalidRequest as error:
@@ -147,6 +154,7 @@ def _reload(control: ControlClient, node: NodeId | None, timeout_s: float) -> _R
 
 
 def _ask(settings: Config, node: NodeId | None) -> drift.Answers:
+    """Return the status and the settings of one node, or with None of all nodes."""
     try:
         return ask_statuses(settings, [each.id for each in settings.nodes if node in (None, each.id)], settings=True)
     except (KeyRefused, ClusterReplaced):  # The restart may be the fix. The supervisor knows the changes too.

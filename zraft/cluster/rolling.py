@@ -1,4 +1,4 @@
-"""``zraft cluster restart`` without a node: restarts all nodes, each when the one before takes part again."""
+"""``zraft cluster restart`` without a node: restarts all nodes, each once the one before has caught up."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -27,27 +27,30 @@ def restart_all(
 ) -> Iterator[str | Note]:
     """Restart the nodes, and yield a line for each; raise `Unavailable` at the first that does not come back.
 
-    Those that are down come first, so that a repetition does not take a second node down. The leader comes last. A node
-    whose class makes another state of the log ends this with a `ZraftError`, while the others still have the old state.
-    On a joined host, the next node is on another host, so the last node here is awaited and compared too.
+    Those that are down come first, so that a repetition does not take a second node down. The leader comes last.
+
+    After each restart, the states of the nodes are compared. If a changed class computes another state from the same
+    log, this raises `ZraftError`, while the other nodes still have the old state. In a cluster on several hosts, the
+    next node is on another host, so the last node here is awaited and compared too.
+
     `after_each` gets each restarted node, before the next one stops. Without `names_each`, a node gets no line.
     """
     with ControlClient.of(settings) as control:
         rows = control.ask("status", timeout_s=_ANSWER_S).result["nodes"]
         rows.sort(key=lambda row: (row["state"] == "running", row["role"] == Role.LEADER))
         for number, row in enumerate(rows, 1):
-            left = rows[number:]
+            remaining = rows[number:]
             try:
                 reply = ask_to_stop(control, settings, "restart", row["node"], timeout_s)
                 if names_each:
                     yield reply.message
                 after_each(row["node"])
-                if left and left[0]["state"] == "running":
+                if remaining and remaining[0]["state"] == "running":
                     _check_node(settings, row["node"], timeout_s)
-                elif not left and settings.spans_hosts:
+                elif not remaining and settings.spans_hosts:
                     yield from _check_with_other_hosts(settings, row["node"], timeout_s)
             except ZraftError as error:
-                others = f"; not restarted: {' '.join(each['node'] for each in left)}" if left else ""
+                others = f"; not restarted: {' '.join(each['node'] for each in remaining)}" if remaining else ""
                 raise type(error)(f"{error}{others}") from error
 
 

@@ -1,7 +1,7 @@
 """The run directory ``.zraft/``, in which `zraft cluster up` creates a cluster without any configuration.
 
 It holds ``cluster.yaml``, ``data/`` and ``log/`` with an entry for each node, the sockets in ``run/``, and a lock that
-prevents a second supervisor. If scripts or modules are in the project around it, ``project.json`` notes where that is.
+prevents a second supervisor. If hooks or modules are in the project around it, ``project.json`` notes where that is.
 ``job.json`` has the PATH with which the job was given.
 Only its owner can access it (mode 0700), and git ignores it.
 """
@@ -44,8 +44,10 @@ from zraft.system.socketpaths import describe_unseen
 NODES_DEFAULT = 3
 NODES_MAX = 9
 FILE = "cluster.yaml"
-MEMBERS, SECRET = "members.json", "secret"
-"""What `zraft init` and `zraft join` add."""
+MEMBERS = "members.json"
+"""The file with the addresses of the members, which `zraft init` and `zraft join` add."""
+SECRET = "secret"  # noqa: S105 - the name of a file
+"""The file with the cluster secret, which they add too."""
 RUNNING = "this cluster is already running"
 _CONTROL = "ipc://run/supervisor.sock"
 _DRAFT = f"{FILE}.draft"
@@ -65,7 +67,7 @@ class RunDirectory:
         self.file = path / FILE
 
     def open(self, also: Collection[str] = ()) -> Lock:
-        """Create the directory if necessary and take its lock; only the holder may start or remove this cluster.
+        """Create the directory if necessary and take its lock; only the lock holder may start or remove this cluster.
 
         Without a configuration, it may hold only the files of a run directory, and those in `also`.
 
@@ -115,7 +117,7 @@ class RunDirectory:
         return tuple(node.id for node in config.load(self.file, env={}).nodes)
 
     def is_one_of_several(self) -> bool:
-        """Return whether `zraft init` or `zraft join` has made it."""
+        """Return whether it holds one node of a cluster on several hosts, made by `zraft init` or `zraft join`."""
         return self.file.exists() and (self.path / MEMBERS).exists()
 
     def check_size(self, nodes: int | None) -> None:
@@ -162,10 +164,11 @@ class RunDirectory:
         return ConfigError(f"{self.path}: cannot create a cluster: {error.strerror}: {error.filename}")
 
     def is_generated(self, edit: JobEdit) -> bool:
-        """Return whether the user has set nothing in the file but state machines and these scripts."""
+        """Return whether the user has set nothing in the file but state machines and the hooks of `edit`."""
         try:
             found = config.load(self.file, env={})
-            names, machines = tuple(node.id for node in found.nodes), Choice(found.machines, found.modules.path)
+            names = tuple(node.id for node in found.nodes)
+            machines = Choice(found.machines, found.modules.path)
             texts = (_configuration(names, found.cluster.id or "", each, self.file) for each in (JobEdit(), edit))
             text = read_text(self.file, "the configuration")
             # Up to 0.18, the first comment named another place for the reference.
@@ -247,7 +250,7 @@ def lock_data(settings: Config) -> Lock:
 
 
 def lock_files(settings: Config) -> list[Path]:
-    """Return the files of which the supervisor of a configuration holds one locked until it exits."""
+    """Return the possible lock files of a configuration. Its supervisor holds one of them until it exits."""
     path = Path(settings.path)
     return [Path(settings.storage.directory) / LOCK, *([path.with_name(LOCK)] if path.name == FILE else [])]
 
@@ -267,6 +270,7 @@ def with_recorded_control(settings: Config) -> Config:
 
 
 def _recorded_control(lock: Path, file: str) -> str | None:
+    """Return the control endpoint that `record_control` has written for the configuration `file`, if any."""
     with suppress(OSError, ValueError, KeyError, TypeError):  # No supervisor has written it, or it is a copy.
         return str(json.loads(lock.read_text())[file])
     return None
@@ -279,12 +283,13 @@ def already_running(where: str, *controls: str) -> str:
 
 
 def packaged_scripts() -> dict[str, str]:
-    """Return the paths of the scripts that come with zraft, by their keys in the configuration."""
+    """Return the paths of the sample hooks that come with zraft, by their keys in the configuration."""
     places = {f"hooks.{event}": bundled.DIRECTORY / f"{event}.sh" for event in ("leader", "follower")}
     return {key: str(place) for key, place in places.items() if place.is_file()}
 
 
 def _configuration(names: tuple[NodeId, ...], cluster_id: str, edit: JobEdit, file: Path) -> str:
+    """Return the text of a new ``cluster.yaml``."""
     lines = [
         "# Created by `zraft cluster up`; you may change it. `zraft help configuration` explains every option.",
         "# Paths are relative to the directory of this file.",
@@ -302,7 +307,7 @@ def _configuration(names: tuple[NodeId, ...], cluster_id: str, edit: JobEdit, fi
 
 
 def places_and_scripts(edit: JobEdit, file: Path) -> list[str]:
-    """Return the last lines of the configuration in a run directory."""
+    """Return the last lines of the configuration in a run directory: its directories, control socket and hooks."""
     job = edit.apply(Job.of(Hooks()))
     given = job.scripts
     return [

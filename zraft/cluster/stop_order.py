@@ -38,22 +38,22 @@ _OLD_SUPERVISOR = (
 def stop_order(settings: Config, names: Sequence[NodeId], note: Note) -> Iterator[Iterator[NodeId]]:
     """Give the nodes in the order in which to stop them. The caller stops each node before it takes the next one."""
     has_stop_grace = bool(stop_grace_s(rows_of(settings).values()))
-    statuses = _look(settings, note) if has_stop_grace else {}
+    statuses = _local_statuses(settings, note) if has_stop_grace else {}
     if not ends_quorum(statuses, names):
         yield iter(names)
         return
-    holder = node_with_job(statuses)
-    if holder is not None and holder not in names and not _is_paused(statuses[holder]):
+    job_node = node_with_job(statuses)
+    if job_node is not None and job_node not in names and not _is_paused(statuses[job_node]):
         note(
-            f"the job on {holder} does not get its stop grace, because this ends the quorum."
-            f" To let a job finish, name {holder} too, or first run: zraft job stop"
+            f"the job on {job_node} does not get its stop grace, because this ends the quorum."
+            f" To let a job finish, name {job_node} too, or first run: zraft job stop"
         )
     with ExitStack() as stack:
         if _bar_job(settings):
             stack.enter_context(_renewing_bar(settings, note))
-        elif holder is not None and holder in names and not ends_quorum(statuses, [holder]):
+        elif job_node is not None and job_node in names and not ends_quorum(statuses, [job_node]):
             note(_OLD_SUPERVISOR)
-        yield job_first(names, lambda: node_with_job(_look(settings, note)))
+        yield job_first(names, lambda: node_with_job(_local_statuses(settings, note)))
 
 
 def ends_quorum(statuses: Statuses, names: Collection[NodeId]) -> bool:
@@ -78,8 +78,8 @@ def job_first(names: Sequence[NodeId], find_job: Callable[[], NodeId | None]) ->
     """Yield the job's node before the others. It is looked up at each step, since the job moves if no bar holds."""
     left = list(names)
     while left:
-        holder = find_job()
-        name = holder if holder in left else left[0]
+        job_node = find_job()
+        name = job_node if job_node in left else left[0]
         left.remove(name)
         yield name
 
@@ -89,7 +89,7 @@ def _is_paused(status: Status | None) -> bool:
     return status is not None and status.office is not None and status.office.paused
 
 
-def _look(settings: Config, note: Note) -> Statuses:
+def _local_statuses(settings: Config, note: Note) -> Statuses:
     rows = rows_of(settings)
     running = [node.id for node in settings.nodes if node.id in rows and rows[node.id]["state"] == State.RUNNING]
     try:
@@ -114,6 +114,7 @@ def _bar_job(settings: Config) -> bool:
 
 @contextmanager
 def _renewing_bar(settings: Config, note: Note) -> Iterator[None]:
+    """Keep barring the nodes from starting the job, in a thread, until the block ends."""
     done = threading.Event()
 
     def renew() -> None:

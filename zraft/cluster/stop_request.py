@@ -55,6 +55,7 @@ def stop_grace_s(rows: Iterable[Mapping[str, Any]]) -> float:
 
 
 def _report(settings: Config, node: NodeId | None, answered: threading.Event) -> None:
+    """Print notes on a finishing job until `answered` is set; runs in a thread."""
     lines = FinishingLines(_print_note)
     while not answered.wait(_LOOK_EVERY_S):
         with suppress(ZraftError), ControlClient.of(settings) as control:  # The request itself reports errors.

@@ -51,11 +51,13 @@ class Change(NamedTuple):
     edit: JobEdit
     text: str
     record: JobRecord | None
-    """The shell of a new ``-- CMD``; None if the saved record stays."""
+    """The record of the shell in which a new ``-- CMD`` was given; None if the saved record stays."""
     before: Config
     after: Config
     old: Values
+    """The values of the saved job."""
     new: Values
+    """The values of the job after the change."""
     warnings: list[str]
 
     @property
@@ -65,7 +67,7 @@ class Change(NamedTuple):
 
     @property
     def parts(self) -> set[str]:
-        """The keys under ``hooks`` that it is about."""
+        """The keys under ``hooks`` that the change concerns, such as ``leader``."""
         parts = {_part(key) for key in steps_of(self.edit)}
         parts |= {each.key.partition(".")[0] for each in self.differences}
         return parts | {*PROGRAMS} if "*" in parts else parts
@@ -100,10 +102,10 @@ def draft(
     if floating_ips and not drops_addresses:
         text = _with_addresses(file, text, edit, floating_ips, answers)
     after = load_file_alone(str(file), text)
-    # The nodes do not get this shell's settings of scripts. With the flags, an error can name the one at fault.
+    # The nodes do not get this shell's hook variables. The flags are added so that an error can name the faulty one.
     variables = {name: value for name, value in shell.items() if name not in _SCRIPT_VARIABLES}
-    flagged = load_supervised(file, Additions(steps_of(edit)).added_to(variables), text)
-    warnings = check_scripts(flagged, edit.flags_with_lines)
+    settings_with_flags = load_supervised(file, Additions(steps_of(edit)).added_to(variables), text)
+    warnings = check_scripts(settings_with_flags, edit.flags_with_lines)
     if "follower" in edit.new_scripts and after.hooks.stop is not None:
         warnings.append(
             "the saved stop hook runs in place of the new follower hook when a node shuts down; if it does not stop"
@@ -119,10 +121,10 @@ def draft(
     old_record = _saved_record(before)
     new_record = old_record
     if (record := record_of(shell, edit)) is not None:
-        _refuse_certain_failure(flagged)
+        _refuse_certain_failure(settings_with_flags)
         record = record._replace(variables=())
         new_record = job_record.as_saved(file, record, directory)
-        warnings += _forgotten_variables(flagged, old_record)
+        warnings += _forgotten_variables(settings_with_flags, old_record)
         warnings += _program_outside_of_release(new_record, directory)
     return Change(
         edit=edit,
@@ -144,6 +146,7 @@ def _refuse_certain_failure(settings: Config) -> None:
 
 
 def _forgotten_variables(settings: Config, old_record: JobRecord) -> Iterator[str]:
+    """Warn of the variables that the earlier job was given with, and that the new record no longer lists."""
     if names := unset_variables(settings, old_record):
         yield (
             f"the earlier job was given with {', '.join(names)}. The job may still inherit these from a running"
@@ -153,7 +156,10 @@ def _forgotten_variables(settings: Config, old_record: JobRecord) -> Iterator[st
 
 
 def _program_outside_of_release(record: JobRecord, cwd: str) -> Iterator[str]:
-    """Warn of a program beside the target of the link `cwd`, as in a shell that has activated an older release."""
+    """Warn if the job's program is in another release than the one to which the link `cwd` points.
+
+    That happens in a shell that has activated the environment of an older release.
+    """
     found = record.program_directory
     if found is None or not os.path.islink(cwd) or is_below(found, [cwd]):
         return
@@ -167,11 +173,12 @@ def _program_outside_of_release(record: JobRecord, cwd: str) -> Iterator[str]:
 def _saved_record(settings: Config) -> JobRecord:
     try:
         return JobRecord.of(settings)
-    except ValueError:  # The check of the scripts reports a damaged record, unless the change does away with it.
+    except ValueError:  # The check of the hooks reports a damaged record, unless the change does away with it.
         return JobRecord()
 
 
 def _with_addresses(file: Path, text: str, edit: JobEdit, texts: Sequence[str], answers: drift.Answers) -> str:
+    """Return `text` with the hooks for the floating IPs in `texts`; raise `ConfigError` if those cannot be used."""
     settings = load_file_alone(str(file), text)
     if not settings.spans_hosts:
         raise ConfigError("--floating-ip: is for a cluster on several hosts; see zraft help floating-ip")
@@ -186,13 +193,14 @@ def _with_addresses(file: Path, text: str, edit: JobEdit, texts: Sequence[str], 
 
 
 def _part(key: str) -> str:
+    """Return the first component below ``hooks`` of a key: ``leader`` for ``hooks.leader.run``."""
     return key.removeprefix("hooks.").partition(".")[0]
 
 
 def outdated(change: Change, reports: Mapping[NodeId, effective.Report]) -> dict[NodeId, list[str]]:
     """Return the nodes that run with another job than that of the change, each with the keys that differ.
 
-    Raises `ConfigError` if a flag or variable of a node would beat the change.
+    Raises `ConfigError` if a flag or variable of a node would override the change.
     """
     wanted = reported_values(effective.report_of(change.after))
     found = {}
@@ -205,7 +213,7 @@ def outdated(change: Change, reports: Mapping[NodeId, effective.Report]) -> dict
         }
         for part in map(_part, keys):
             if part in overrides and part in change.parts:
-                raise _beaten(name, part, overrides[part], report)
+                raise _override_error(name, part, overrides[part], report)
         keys = [key for key in keys if _part(key) not in overrides]
         if "path" in change.new and report.path_checksum not in (None, job_record.checksum(change.new["path"])):
             keys.append("path")
@@ -214,7 +222,7 @@ def outdated(change: Change, reports: Mapping[NodeId, effective.Report]) -> dict
     return found
 
 
-def _beaten(node: NodeId, part: str, origin: str, report: effective.Report) -> ConfigError:
+def _override_error(node: NodeId, part: str, origin: str, report: effective.Report) -> ConfigError:
     again = "run zraft cluster down, and zraft cluster up" if report.is_supervised else "start the node"
     return ConfigError(
         f"{node} runs with hooks.{part} from {origin}, which beats the file; {again} without it, and try again"

@@ -21,9 +21,9 @@ _WITH_OUTPUT = ("TRACE", "DEBUG", "INFO")
 
 
 def hook_notes(settings: Config, *, is_job_new: bool = True, is_supervised: bool = False) -> list[str]:
-    """Return what the user must know of their own hooks. The configuration decides, and never the text of a script.
+    """Return what the user must know of their own hooks. That depends on the configuration, never on their code.
 
-    A start that only repeats an earlier one is not `is_job_new`. For `is_supervised`, see `one_machine_notes`.
+    `is_job_new` is False for a start that only repeats an earlier one. For `is_supervised`, see `one_machine_notes`.
     """
     job = Job.of(settings.hooks)
     if job.leader is None or not bundled.is_own(job.leader):
@@ -89,12 +89,12 @@ def _failover_note(settings: Config) -> str:
 
 
 def logs_output(settings: Config) -> bool:
-    """Return whether the log of a node has the output of its scripts."""
+    """Return whether the log of a node has the output of its hooks."""
     return settings.log.level in _WITH_OUTPUT
 
 
 def output_lines(settings: Config, where: str) -> list[str]:
-    """Return where the user's scripts print in a detached cluster. `where` is how a command names it, or empty."""
+    """Return where the user's hooks print in a detached cluster. `where` is what commands need to find it."""
     if not _own_scripts(settings).keys() - {"check"}:
         return []
     if not logs_output(settings):
@@ -103,7 +103,7 @@ def output_lines(settings: Config, where: str) -> list[str]:
 
 
 def missing_variables(settings: Config, variables: Mapping[str, str], file: Path) -> Iterator[str]:
-    """Yield a note on the `variables` of ``--env-file`` that a script does not get; without their values."""
+    """Yield a note on the `variables` of ``--env-file`` that a hook does not get; without their values."""
     wanted = [name for name in variables if not name.startswith(PREFIX) and name not in base_environment(variables)]
     lacking: dict[tuple[str, ...], list[str]] = {}
     for event, script in _own_scripts(settings).items():
@@ -120,7 +120,10 @@ def missing_variables(settings: Config, variables: Mapping[str, str], file: Path
 
 
 def unread_variables(settings: Config, flags: Mapping[str, str], shell: Mapping[str, str]) -> list[str]:
-    """Return one note if commands of `flags`, by event, use variables that they do not get, or have an unread .env."""
+    """Return one note if hooks that were given as flags use variables that they do not get, or ignore a ``.env`` file.
+
+    `flags` has the name of the flag for each such hook, by its event.
+    """
     found = []
     for event, script in _own_scripts(settings).items():
         line = script.line
@@ -142,4 +145,5 @@ def unread_variables(settings: Config, flags: Mapping[str, str], shell: Mapping[
 
 
 def _own_scripts(settings: Config) -> dict[str, Hook | Check]:
+    """Return the user's own hooks and health check by their events, without those that come with zraft."""
     return {event: each for event, each in Job.of(settings.hooks).scripts.items() if not bundled.is_default(each)}

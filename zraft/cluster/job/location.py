@@ -22,7 +22,9 @@ class JobPlace:
         self._config = with_members(settings)
         self._say = say
         self._node: NodeId | None = None
+        """The node on which the job was last found."""
         self._has_failed = False
+        """Whether the last query failed, so that a series of failures is reported once."""
         self._due = 0.0
 
     def look(self) -> None:

@@ -8,6 +8,8 @@ from zraft.config.job.definition import Job
 
 
 class _Setting(NamedTuple):
+    """A setting of the job that older releases do not have."""
+
     flag: str
     since: tuple[int, int]
     """The first release that has it."""
@@ -17,6 +19,7 @@ class _Setting(NamedTuple):
 
 
 def _signals_main(job: Job) -> bool:
+    """Return whether any hook has ``--signal-to main``."""
     hooks = (job.leader, job.follower, job.stop, job.candidate, job.leader_changed, job.power_off)
     return any(hook is not None and hook.sigterm == "main" for hook in hooks)
 

@@ -1,8 +1,14 @@
-"""Finds the services that a change of the job leaves behind.
+"""Finds the services that a change of the job leaves running, and builds the command that stops each.
 
-A *pair* is a start script with its stop script. A node runs the old stop script as it shuts down. If that fails, the
-node starts with a debt, which the new job cannot settle. The node reports that debt, and this module puts it beside the
-old definition, which only the command still knows.
+Some jobs are a *pair* of hooks: a leader hook that starts a service and exits, and a *cleanup hook* that stops it. The
+cleanup hook is the user's follower hook, or else the stop hook.
+
+``zraft job set`` restarts the nodes, and each runs the old cleanup hook as it shuts down. If that fails, the node
+restarts with a pending cleanup (a `Debt`), which the hooks of the new job may be unable to carry out. The node reports
+the pending cleanup, but only the command still knows the old hooks. This module puts the two together.
+
+A *release* is the directory to which a link such as ``current`` points. A cleanup must run in the release in which the
+service was started, so a pending cleanup records where the `links` pointed then; see `zraft.system.links`.
 """
 
 import os
@@ -27,10 +33,11 @@ class Fate(Enum):
     """What a node does about an old service after its restart."""
 
     GIVEN_UP = auto()
+    """The new job has other hooks, so the node no longer tries to stop the service."""
     RETRIED = auto()
-    """The new job has the same stop script."""
+    """The new job has the same cleanup hook, so the node runs it again."""
     MISSED = auto()
-    """Only the stop script is new, but it runs in another release than the start script did."""
+    """Only the cleanup hook is new, but it runs in another release than the leader hook did."""
     UNKNOWN = auto()
     """The node does not answer."""
 
@@ -41,23 +48,27 @@ class OldService(NamedTuple):
     node: NodeId
     fate: Fate
     command: str
-    """For the JSON of ``zraft job set``: a shell line as it was typed, or a program with event, role and node."""
+    """The cleanup hook, for the JSON of ``zraft job set``.
+
+    It is a shell line as it was typed, or a program with event, role and node as its arguments.
+    """
     directory: str
+    """The working directory of the cleanup hook."""
     argv: tuple[str, ...]
-    """What the node would start."""
+    """The program and arguments with which the node would run the cleanup hook."""
     variables: Mapping[str, str]
-    """Those that zraft sets. The user's own may hold secrets."""
+    """The environment variables that zraft sets. The user's own are left out, because they may hold secrets."""
     env_file: str | None = None
 
     @property
     def stop_line(self) -> str:
-        """The shell line that stops it."""
+        """The shell line that stops the service."""
         variables = " ".join(f"{name}={_quoted(value)}" for name, value in self.variables.items())
         return f"cd {_quoted(self.directory)} && export {variables} && {' '.join(map(_quoted, self.argv))}"
 
     @property
     def advice(self) -> str:
-        """How to stop it, ending with the command."""
+        """How to stop the service, ending with the command."""
         needs = f"The hook also needs the variables of {self.env_file}. " if self.env_file else ""
         return f"{needs}To stop it: ({self.stop_line})"
 
@@ -78,18 +89,20 @@ _WHY = {
 
 
 class _Script(NamedTuple):
+    """The settings by which two hooks count as the same."""
+
     event: str
     command: Command
     cwd: str
     env_file: str | None
-    """A variable may name the service."""
+    """This counts too, because one of its variables may name the service."""
 
 
 def replaces_pair(old: Report, new: Report) -> bool:
-    """Return whether the `old` settings may be a pair, and the `new` ones have another job, or no stop script."""
+    """Return whether the `old` settings may be a pair, and the `new` ones have another leader hook or no cleanup."""
     if not _may_be_pair(old):
         return False
-    return _script(old, "leader") != _script(new, "leader") or _cleaner(new) is None
+    return _own_hook(old, "leader") != _own_hook(new, "leader") or _cleanup_hook(new) is None
 
 
 def left_behind(
@@ -100,53 +113,59 @@ def left_behind(
     `term` is the newest known one, which the advised commands pass to the hook.
     """
     for name, old in before.items():
-        cleaner = _cleaner(old)
-        if cleaner is None or not _may_be_pair(old):
+        cleanup = _cleanup_hook(old)
+        if cleanup is None or not _may_be_pair(old):
             continue
         if name not in after:
             if replaces_pair(old, saved):
-                yield _old_service(name, Fate.UNKNOWN, old, cleaner, links="", term=term)
+                yield _old_service(name, Fate.UNKNOWN, old, cleanup, links="", term=term)
             continue
         for debt in convert(after[name].debts_at_start, list[Debt]):
-            if (debt.is_lasting or not debt.job) and (fate := _fate(debt, old, after[name])):
-                yield _old_service(name, fate, old, cleaner, links=debt.links, term=term)
+            # A run that was recorded up to 0.17 names no job, and may have started a service too.
+            may_have_service = debt.is_lasting or not debt.job
+            if may_have_service and (fate := _fate(debt, old, after[name])):
+                yield _old_service(name, fate, old, cleanup, links=debt.links, term=term)
 
 
 def stop_advice(node: NodeId, report: Report, links: str, term: Term) -> str:
     """Return how to run a node's cleanup in the release of these `links`; empty without a cleanup."""
-    cleaner = _cleaner(report)
-    return "" if cleaner is None else _old_service(node, Fate.RETRIED, report, cleaner, links=links, term=term).advice
+    cleanup = _cleanup_hook(report)
+    if cleanup is None:
+        return ""
+    return _old_service(node, Fate.RETRIED, report, cleanup, links=links, term=term).advice
 
 
 def _fate(debt: Debt, old: Report, new: Report) -> Fate | None:
-    cleaner = _cleaner(new)
+    """Return what a node with the `new` settings does about a pending cleanup; None if it carries it out as usual."""
+    cleanup = _cleanup_hook(new)
     if replaces_pair(old, new):
-        return Fate.RETRIED if cleaner == _cleaner(old) else Fate.GIVEN_UP
-    return Fate.MISSED if cleaner != _cleaner(old) and left_releases(debt.links) else None
+        return Fate.RETRIED if cleanup == _cleanup_hook(old) else Fate.GIVEN_UP
+    is_cleanup_new = cleanup != _cleanup_hook(old)
+    return Fate.MISSED if is_cleanup_new and left_releases(debt.links) else None
 
 
-def _old_service(node: NodeId, fate: Fate, report: Report, cleaner: _Script, *, links: str, term: Term) -> OldService:
-    """Return the service with the arguments and variables of the order that its node would give at a shutdown."""
-    program = cleaner.command.program
-    command = str(cleaner.command)
-    if isinstance(cleaner.command, Arguments):
-        program = as_it_stood(os.path.join(cleaner.cwd, program), links) if "/" in program else program
-        command = str(Arguments(program, (*cleaner.command.arguments, cleaner.event, "follower", node)))
+def _old_service(node: NodeId, fate: Fate, report: Report, cleanup: _Script, *, links: str, term: Term) -> OldService:
+    """Return the service, with the arguments and variables that its node would give the cleanup hook at a shutdown."""
+    program = cleanup.command.program
+    command = str(cleanup.command)
+    if isinstance(cleanup.command, Arguments):
+        program = as_it_stood(os.path.join(cleanup.cwd, program), links) if "/" in program else program
+        command = str(Arguments(program, (*cleanup.command.arguments, cleanup.event, "follower", node)))
     hooks = reported_job(report).hooks()
     settings = HookSettings(
         node=node,
         cluster=report.settings["cluster.name"].value,
-        programs={cleaner.event: Program((program, *cleaner.command.arguments), hooks.timeout_of(cleaner.event))},
+        programs={cleanup.event: Program((program, *cleanup.command.arguments), hooks.timeout_of(cleanup.event))},
         grace_ms=hooks.grace_ms,
         base_env={each.origin: str(each) for each in report.settings.values() if each.origin in FINDING},
         config_path=report.file,
         endpoints={},
     )
     context = RunContext("follower", "leader", term, "shutdown", leader=None, leader_before=None, commit_index=0)
-    order = run_order(settings, cleaner.event, 1, context)
+    order = run_order(settings, cleanup.event, 1, context)
     variables = {name: value for name, value in order["env"].items() if name.startswith("ZRAFT_")}
-    directory = as_it_stood(cleaner.cwd, links)
-    return OldService(node, fate, command, directory, tuple(order["argv"]), variables, cleaner.env_file)
+    directory = as_it_stood(cleanup.cwd, links)
+    return OldService(node, fate, command, directory, tuple(order["argv"]), variables, cleanup.env_file)
 
 
 def _quoted(word: str) -> str:
@@ -158,18 +177,20 @@ def _quoted(word: str) -> str:
 
 
 def _may_be_pair(report: Report) -> bool:
+    """Return whether the settings have a leader hook of the user that may exit after its start, and a cleanup hook."""
     leader = reported_job(report).leader
     if leader is None or not bundled.is_own(leader):
         return False
-    return mode_of(leader) in (None, Mode.ONESHOT) and _cleaner(report) is not None
+    return mode_of(leader) in (None, Mode.ONESHOT) and _cleanup_hook(report) is not None
 
 
-def _cleaner(report: Report) -> _Script | None:
-    return next(filter(None, (_script(report, event) for event in CLEANERS)), None)
+def _cleanup_hook(report: Report) -> _Script | None:
+    """Return the user's follower hook, or else the stop hook; None if there is neither."""
+    return next(filter(None, (_own_hook(report, event) for event in CLEANERS)), None)
 
 
-def _script(report: Report, event: str) -> _Script | None:
-    """Return the user's own script for an event."""
+def _own_hook(report: Report, event: str) -> _Script | None:
+    """Return the user's own hook for an event; None if there is none, or it comes with zraft."""
     script = reported_job(report).scripts.get(event)
     if script is None or script.command is None or bundled.is_default(script):
         return None

@@ -10,7 +10,10 @@ from zraft.wire.voter_count import VoterCount
 States = Mapping[NodeId, str]
 """The `State` of each node of this host, as its supervisor has it."""
 _TOLERANT_FROM = 3
-"""A smaller cluster needs every voter, so it could never change its job."""
+"""The smallest number of voters for which `why_needed` objects.
+
+A smaller cluster needs every voter, so it could otherwise never change its job.
+"""
 
 
 def stopped_nodes(states: States) -> list[NodeId]:
@@ -19,7 +22,7 @@ def stopped_nodes(states: States) -> list[NodeId]:
 
 
 def why_stuck(nodes: VoterCount, states: States, where: str) -> str:
-    """Return which drill would keep a restarted node from its leader, and how to end it; empty if none would."""
+    """Return which injected fault would keep a restarted node from its leader, and how to end it; empty if none."""
     if frozen := [name for name, state in states.items() if state == State.PAUSED]:
         commands = " and ".join(f"zraft cluster resume {name}{where}" for name in frozen)
         return f"fault injection has paused {' '.join(frozen)}; first run {commands}"
@@ -32,7 +35,7 @@ def why_stuck(nodes: VoterCount, states: States, where: str) -> str:
 
 
 def why_needed(nodes: VoterCount, states: States) -> str:
-    """Return which voter of this host a majority that serves cannot spare; empty if there is none."""
+    """Return which voters of this host the working quorum cannot spare for a restart; empty if there are none."""
     if len(nodes.voters.names) < _TOLERANT_FROM or nodes.spare < 0 or leading(nodes.known) is None:
         return ""
     up = {*nodes.up, *stopped_nodes(states)}

@@ -19,7 +19,7 @@ def unapplied_edits(config: Config, answers: drift.Answers) -> list[str]:
 
 
 def edited_samples(config: Config, answers: drift.Answers) -> list[str]:
-    """Return a note on the nodes that take the leader script for the sample, although it has been edited."""
+    """Return a note on the nodes that still treat the leader hook as zraft's sample, although it has been edited."""
     found = {}
     for name, report in drift.local_reports(config, answers).items():
         if file := _edited_sample(answers[name], report):
@@ -33,7 +33,7 @@ def _notes(found: dict[NodeId, list[str]]) -> list[str]:
 
 
 def _edited_sample(status: Status | None, report: Report) -> str | None:
-    """Return the leader script if it was the unchanged sample at the node's start, and is no longer."""
+    """Return the file of the leader hook if it was the unchanged sample at the node's start, and is no longer."""
     run: list[str] | None = report.settings["hooks.leader.run"].value
     if status is None or status.has_script is not False or not run:
         return None
