@@ -14,8 +14,25 @@ and publishes its state to the monitor. A tour, from ``zraft cluster up`` on:
 6. `hooks/guard/guard.py`: the guard process has a keeper run the hook.
 7. `monitor/feed.py`: the monitor subscribes to each node's PUB socket.
 
-`raft/__init__.py` is an essay on the protocol. `docs/develop/architecture.md` lists all packages, and each has its
-own guide.
+`raft/__init__.py` is an essay on the protocol. `docs/develop/architecture.md` shows the layers. Each package has its
+own guide:
+
+* `raft`: the protocol, without I/O. `replica` carries out its decisions, and `node` runs that as a process.
+* `machines`: the replicated state machines. `storage`: the log and the snapshots on disk. `wire`: the messages.
+* `job`: the job's checks and state. `hooks` runs its hooks, and `floatingip` holds its addresses.
+* `supervisor`: starts and restarts the nodes of a host. `cluster`: what commands do to these nodes.
+* `config`: the configuration. `discovery`: finds replicas by a DNS name. `system`: the operating system.
+* `client`: the Python API. `contrib` adapts it to other libraries, and `testing` helps to test programs that use it.
+* `cli`: the command line. `monitor`: the view of a running cluster. `gateway`: the HTTP and etcd APIs.
+* `simulation`: whole clusters in virtual time.
+
+The modules beside them:
+
+* `errors`: all exceptions. `orderedset`: the set for replicated classes. `pytest_plugin`: fixtures for users' tests.
+* `files`: locks and atomic writes. `named_files`: the paths that users give. `log_writer`: logging that never blocks.
+* `keys`: the keys for encryption. `signals`: signals for event loops.
+* `text`: safe text, times and sizes. `wording`: the reasons that nodes send, in the manual's words.
+* `events`, `requests`, `linux`: old import paths that stay backward compatible. `__main__`: ``python -m zraft``.
 """
 
 import importlib

@@ -28,14 +28,14 @@ class Lock:
         self._fd = filelock.acquire(path)
 
     def release(self) -> None:
-        """Release the lock. The file stays, because removing it could conflict with the next holder."""
+        """Release the lock. The file stays, because removing it could conflict with the next lock holder."""
         os.close(self._fd)
 
 
 class Release:
     """Waits until the process that holds a lock now has released it, as it does when it exits.
 
-    This works for any process, also for one that is no child, and for one whose parent does not collect it.
+    This works for any process, also for one that is not a child, and for one whose parent does not collect it.
     """
 
     def __init__(self, path: Path) -> None:
@@ -53,11 +53,10 @@ class Release:
 
 
 class LockWatch:
-    """Stops this process with SIGTERM when its lock file is removed or replaced, since a second could then start.
+    """Stops this process with SIGTERM when its lock file is removed or replaced, since another could then start.
 
-    A thread looks at the file, because a file system may hang.
-
-    That thread calls `log` with the reason, before the signal. The locked file stays open.
+    A thread looks at the file, because a file system may hang. That thread calls `log` with the reason, before the
+    signal. The locked file stays open.
     """
 
     def __init__(self, path: Path, log: Callable[[str], None]) -> None:
@@ -105,8 +104,8 @@ def replace_text(path: Path, text: str, mode: int, *, is_user_file: bool = False
     The text is first written to a file next to it, with the suffix ``.draft``. A device, a pipe or a mount point is
     refused.
 
-    The file keeps its owner, if this user may set that. If not, `is_user_file` raises PermissionError. A new file that
-    is no user file gets its owner by `inherit_owner`.
+    The file keeps its owner, if this user may set that. If not, and it is a file of the user's (`is_user_file`), this
+    raises PermissionError. Any other file that is new gets its owner by `inherit_owner`.
     """
     if path.exists() and not (path.is_file() or path.is_dir()):
         raise OSError(errno.ESPIPE, "it is not a regular file", str(path))
@@ -162,7 +161,7 @@ def keep_owner(new: int | Path, old: Path) -> bool:
 
 
 def inherit_owner(new: Path) -> None:
-    """Give what root has made in the directory of another user to that user, whose node must read it."""
+    """If root has created a file in the directory of another user, give it to that user, whose node must read it."""
     if os.geteuid() == 0 and new.parent.stat().st_uid != 0:
         keep_owner(new, new.parent)
 

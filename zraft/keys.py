@@ -127,7 +127,7 @@ class Keyring:
         self.source = source
         self._read = read
         self._secrets: dict[str, KeyPair] = {}
-        """Of a process that has the secret: all its pairs, by their public keys."""
+        """All pairs of the cluster secret, by their public keys; empty if this process does not have the secret."""
 
     @classmethod
     def of_secret(
@@ -141,7 +141,8 @@ class Keyring:
     def pair_for(self, server: str) -> KeyPair:
         """Return the key pair to present to a node that listens with `server`.
 
-        The node accepts that secret, whichever others it has.
+        A process that has the secret presents the pair of `server` itself. The node is sure to accept that one,
+        whichever other secrets it has.
         """
         return self._secrets.get(server, self.own)
 
@@ -154,4 +155,5 @@ class Keyring:
         """Take the keys that the source has now. While it is missing or half written, the present ones stay."""
         with suppress(ConfigError):
             if self._read is not None and (found := self._read()) is not None:
+                # One statement, because other threads use these keys meanwhile.
                 self.own, self.servers, self._secrets = found.own, found.servers, found._secrets

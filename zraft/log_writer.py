@@ -1,6 +1,6 @@
 """Writes the log lines of nodes and of the supervisor, and never makes the caller wait.
 
-A thread does the writing, because a terminal or a disk that stands still blocks a write although `poll` calls it ready.
+A thread does the writing, because a stalled terminal or disk blocks a write although `poll` calls it ready.
 With a full or hung disk, a closed pipe or a stopped reader, lines are lost; a line in their place says how many.
 """
 
@@ -14,7 +14,7 @@ from pathlib import Path
 from zraft import named_files
 
 WAITING_BYTES_MAX = 8 << 20
-"""How much may wait for the thread."""
+"""How many bytes may wait for the thread."""
 RETRY_S = 1.0
 """How often a file that has failed is tried again while no line arrives."""
 
@@ -36,7 +36,7 @@ class RotatingFile:
         self._fd: int | None = None
 
     def open(self, room: int = 0) -> int:
-        """Return the descriptor of a file that has room for so many bytes, or is empty."""
+        """Return the descriptor to write to. Rotate the file first if `room` more bytes would not fit into it."""
         if self._fd is not None and self._was_moved(self._fd):
             self.close()
         if self._fd is None:
@@ -74,15 +74,17 @@ class LogWriter:
         self._failed = failed
         self._changed = threading.Condition()
         self._waiting: deque[tuple[int, bytes]] = deque()
-        """Each line, after the number of lines that were dropped just before it."""
+        """The queued lines, each with the number of lines that were dropped just before it."""
         self._waiting_bytes = 0
         """Their size, with that of the lines which are being written."""
         self._dropped = 0
+        """How many lines were dropped since the last one that was queued."""
         self._is_closed = False
         self._lost = 0
-        """Lines lost since the last one written. This and the next two belong to the thread."""
+        """How many lines were lost since the last one written. Only the thread changes this and the next two."""
         self._error: OSError | None = None
         self._is_within_line = False
+        """Whether the last write ended in the middle of a line."""
         threading.Thread(target=self._run, name="log", daemon=True).start()
 
     @property
@@ -133,6 +135,7 @@ class LogWriter:
                 return None if self._is_closed else b""
             dropped, lines = self._waiting.popleft()
             self._lost += dropped
+            # Add further lines, but stop before one that follows dropped lines: their notice must come first.
             while (
                 self._waiting and not self._waiting[0][0] and len(lines) + len(self._waiting[0][1]) <= select.PIPE_BUF
             ):
@@ -140,6 +143,7 @@ class LogWriter:
             return lines
 
     def _write(self, lines: bytes) -> None:
+        """Write the notice about lost lines, if there are any, and then `lines`. After an error, they count as lost."""
         try:
             if self._lost:
                 why = self._error.strerror if self._error else "output was not read"
@@ -159,7 +163,7 @@ class LogWriter:
             self._close_file()  # The next line opens it again: it may have been replaced meanwhile.
 
     def _write_some(self, data: bytes) -> bytes:
-        """Return what is left to write."""
+        """Write as much as the output takes; return the rest."""
         fd = self._output if isinstance(self._output, int) else self._output.open(len(data))
         try:
             written = os.write(fd, data)

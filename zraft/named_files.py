@@ -1,7 +1,7 @@
-"""The files that a user names, as Unix has them.
+"""Opens the files that a user names on the command line, by the conventions of Unix.
 
-``-`` is the standard stream. A link is followed. A device, a pipe or an open descriptor is written to,
-and never replaced.
+``-`` is standard input or output. A link is followed. A *stream* (a device, a pipe or an open descriptor) is written
+to, and never replaced.
 """
 
 import errno
@@ -119,7 +119,7 @@ def input_name(path: Path) -> str:
 
 
 def is_stream(path: Path) -> bool:
-    """Return whether output goes into what is there. Otherwise the path names a file to create or replace."""
+    """Return whether a path names a stream, which is written to as it is, and not a file to create or replace."""
     return is_special(path) or descriptor_of(path) is not None
 
 
@@ -140,6 +140,7 @@ def descriptor_of(path: Path) -> int | None:
 
 
 def _lists_descriptors(directory: Path) -> bool:
+    """Return whether a directory is the one that lists this process's descriptors, such as ``/dev/fd``."""
     from zraft.system.descriptors import path_of_descriptor  # noqa: PLC0415 - as in `WholeOutput.sync`
 
     return os.path.realpath(directory) == os.path.realpath(os.path.dirname(path_of_descriptor(0)))
@@ -156,12 +157,12 @@ def is_standard_output(path: Path) -> bool:
 
 
 def report_stream(output: Path | None) -> TextIO:
-    """Return where a command that writes to `output` prints what it has done."""
+    """Return the stream for the messages of a command that writes its data to `output`."""
     return sys.stderr if output is not None and is_standard_output(output) else sys.stdout
 
 
 def open_stream(path: Path) -> WholeOutput:
-    """Open what `is_stream` is true of; raise `OSError` if that fails. A named pipe waits for its reader."""
+    """Open a stream for writing; raise `OSError` if that fails. A named pipe waits for its reader."""
     descriptor = descriptor_of(path)
     if descriptor is None:
         return WholeOutput(os.open(path, os.O_WRONLY | os.O_NOCTTY), "w")

@@ -117,7 +117,9 @@ class OrderedSet(MutableSet[Item]):
     def __xor__(self, other: AbstractSet[Any]) -> Self:
         return self.symmetric_difference(other) if isinstance(other, AbstractSet) else NotImplemented
 
-    __ror__, __rand__, __rxor__ = __or__, __and__, __xor__  # type: ignore[assignment, unused-ignore]
+    __ror__ = __or__  # type: ignore[assignment, unused-ignore]
+    __rand__ = __and__  # type: ignore[assignment, unused-ignore]
+    __rxor__ = __xor__  # type: ignore[assignment, unused-ignore]
 
     def __rsub__(self, other: AbstractSet[Any]) -> Self:
         return type(self)(other).difference(self) if isinstance(other, AbstractSet) else NotImplemented
@@ -159,6 +161,7 @@ def _text_of(item: Any) -> str:
 
 
 def _in_order(items: Iterable[Any]) -> Iterable[Any]:
+    """Return the items of a plain set in an order that is the same on every node, and other iterables unchanged."""
     if not isinstance(items, set | frozenset):
         return items
     by_text = sorted(items, key=_text_of)

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from zraft.testing.node import TestNode
 
 _OF_ANOTHER_CLUSTER = ("ZRAFT_DISCOVERY_", "ZRAFT_SECURITY_", "ZRAFT_CLUSTER_", "ZRAFT_DIR")
+"""The prefixes of the environment variables that would lead a client to another cluster."""
 _TIMEOUT_S = 30
 
 

@@ -14,7 +14,7 @@ from zraft.system.descriptors import pipe
 
 STOPPING = (signal.SIGTERM, signal.SIGINT)
 ALONE = signal.SIGUSR1
-"""Tells a stopping node that no other node can take over leadership. Its scripts still get their time to end."""
+"""Tells a stopping node that no other node can take over leadership. Its hooks still get their time to end."""
 CLUSTER_STOPS = signal.SIGUSR2
 """Tells a supervised node not to start the job any more, because the whole cluster is shutting down.
 
@@ -51,13 +51,13 @@ class StopSignals:
         self.cluster_stops = False
         """Whether `CLUSTER_STOPS` was received since this was last reset; only after `catch_cluster_stop`."""
         self._fd, self._waker = pipe()
-        self._before: dict[int, Any] = {}
+        self._previous_handlers: dict[int, Any] = {}
 
     def catch(self, also: Iterable[int] = ()) -> None:
         """Start to catch the signals, and those in `also`."""
         signal.set_wakeup_fd(self._waker, warn_on_full_buffer=False)
         for number in (*STOPPING, *also):
-            self._before[number] = signal.signal(number, self._note_stop)
+            self._previous_handlers[number] = signal.signal(number, self._note_stop)
 
     def _note_stop(self, number: int, _frame: FrameType | None) -> None:
         now_ms = time.monotonic() * 1_000
@@ -69,7 +69,7 @@ class StopSignals:
 
     def close(self) -> None:
         """Give the signals back to their earlier handlers. `numbers` has all that have come until then."""
-        for number, handler in self._before.items():
+        for number, handler in self._previous_handlers.items():
             signal.signal(number, handler)
         signal.set_wakeup_fd(-1)
         os.close(self._fd)
@@ -77,7 +77,7 @@ class StopSignals:
 
     def catch_alone(self) -> None:
         """Start to catch `ALONE` too; only nodes use it."""
-        signal.signal(ALONE, self._left_alone)
+        signal.signal(ALONE, self._note_alone)
 
     def catch_cluster_stop(self) -> None:
         """Start to catch `CLUSTER_STOPS` too; only supervised nodes use it."""
@@ -86,7 +86,7 @@ class StopSignals:
     def _note_cluster_stop(self, *_: object) -> None:
         self.cluster_stops = True
 
-    def _left_alone(self, *_: object) -> None:
+    def _note_alone(self, *_: object) -> None:
         self.alone = True
 
     def fileno(self) -> int:
@@ -116,21 +116,21 @@ class Wakeup:
         self._numbers = tuple(numbers)
         self.fd, self._writer = pipe()
         """The descriptor to poll for reading, and the one that signals write to."""
-        self._before: dict[int, object] = {}
-        self._before_fd = -1
+        self._previous_handlers: dict[int, object] = {}
+        self._previous_wakeup_fd = -1
 
     def __enter__(self) -> Self:
-        self._before_fd = signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
+        self._previous_wakeup_fd = signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
         for number in self._numbers:
             if number == signal.SIGHUP and signal.getsignal(number) is signal.SIG_IGN:
                 continue
-            self._before[number] = signal.signal(number, _do_nothing)
+            self._previous_handlers[number] = signal.signal(number, _do_nothing)
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        for number, handler in self._before.items():
+        for number, handler in self._previous_handlers.items():
             signal.signal(number, handler)  # type: ignore[arg-type]
-        signal.set_wakeup_fd(self._before_fd)
+        signal.set_wakeup_fd(self._previous_wakeup_fd)
         os.close(self.fd)
         os.close(self._writer)
 

@@ -22,7 +22,7 @@ def one_line(text: str) -> str:
 
 
 def common_prefix(one: AnyStr, other: AnyStr) -> AnyStr:
-    """Return the longest beginning that two texts share."""
+    """Return the longest beginning that two texts share. A binary search finds its length."""
     return one[: bisect_left(range(len(one)), True, key=lambda end: not other.startswith(one[: end + 1]))]
 
 
@@ -54,6 +54,7 @@ def fit(text: str, width: int) -> str:
 
 
 def _cut(text: str, width: int) -> str:
+    """Return as much of `text` as fits into `width` columns together with a final ``…``."""
     while text and sum(2 if east_asian_width(character) in "WF" else 1 for character in text) >= width:
         text = text[:-1]
     return f"{text}…" if width > 0 else ""

@@ -51,7 +51,7 @@ _TRANSLATIONS = {
     "the next attempt to run its leader script, which has failed, in {time}": (
         "the next attempt to run its leader hook, which failed, in {time}"
     ),
-    # Warnings of nodes, and the doubts of ``zraft job stop``.
+    # Warnings of nodes, and why ``zraft job stop`` cannot confirm a stop.
     "the leader script has exited, and no follower script stops what it has started on {node}": (
         "the leader hook exited, and no follower hook stops what it has started on {node}"
     ),
@@ -80,7 +80,10 @@ _TRANSLATIONS = {
         " but at most {time}; if that script can take longer, or a handover can interrupt the leader hook, {rest}"
     ),
 }
-"""Each reason as it is sent, with its translation. The first one that matches counts."""
+"""Each reason as it is sent, with its translation. The first one that matches counts.
+
+A name in braces is a placeholder; see `_VALUES` and `_NESTED`.
+"""
 _OBSTACLES = {
     "its leader script has failed{rest}, and its backoff lasts": "the leader hook failed{rest}; waiting to retry",
 }
@@ -104,7 +107,7 @@ _OTHER_ENTRIES = {
     "membership": {"{members}; registered {nodes}": "{members}; data directories known for {nodes}"},
     "tick": {"comparison of states": "the nodes compare their states"},
 }
-"""By the kind of entry. The text of a command is the user's, and is never translated."""
+"""The translations of other log entries, by their kind. The text of a command is the user's, and stays."""
 _LOG_LINES = {
     "hook {hook} #{number} | {line}": "{hook} hook | {line}",
     "hook {hook} #{number} started: bundled script": "sample {hook} hook started",
@@ -112,7 +115,7 @@ _LOG_LINES = {
     "hook {hook} #{number} {rest}": "{hook} hook {rest}",
     "the cluster has feature level {number} now": "the cluster has enabled the features that all its nodes support",
 }
-"""The same for the lines that a node logs."""
+"""The translations of the lines that a node logs."""
 _VALUES = {
     "number": r"\d+",
     "cleanup": "(?:, with its follower script)?",
@@ -155,6 +158,7 @@ def log_line_for_display(message: str) -> str:
 
 
 def _translated(text: str, table: Mapping[str, str], depth: int = _DEPTH_MAX) -> str:
+    """Return the translation of the first template in `table` that matches all of `text`; else `text` itself."""
     for sent, shown in table.items() if depth else ():
         if found := _pattern(sent).fullmatch(text):
             values = found.groupdict()
@@ -165,6 +169,7 @@ def _translated(text: str, table: Mapping[str, str], depth: int = _DEPTH_MAX) ->
 
 @cache
 def _pattern(sent: str) -> re.Pattern[str]:
+    """Return the regular expression for a template, with a named group for each placeholder."""
     parts = (
         re.escape(text) + (f"(?P<{name}>{_VALUES.get(name, '.*')})" if name else "")
         for text, name, _, _ in Formatter().parse(sent)
