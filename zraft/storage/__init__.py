@@ -5,10 +5,19 @@ state"). This package stores that state: term and vote, the log, and where the l
 writes it and `recovery` reads it back. Both use the disk through the `FileSystem` interface. So a simulator can cut the
 power between any two operations and run this very code.
 
-Reading order: `records`, `segments`, `recovery`, `wal`, `snapshots`, `data_directory`. `verify` reads a whole directory
-and does not stop at damage.
+The modules, in reading order:
 
-Three rules carry everything else:
+* `records` encodes and decodes the records of the log.
+* `segments` has the files of the log, with their headers and slots.
+* `recovery` reads the log back when a node starts, and `wal` writes it.
+* `snapshots` writes, receives and reads snapshot files.
+* `data_directory` starts a node from a directory, and creates and renames directories.
+* `verify` reads a whole directory and does not stop at damage.
+* `write_queue` is the interface of the disk thread, and `filesystem` that of the disk.
+* `backup_file` opens a user's backup, and `generation_file` stores the generation after a disaster recovery.
+* `failures` has the error messages.
+
+The design rests on three rules:
 
 1. **A batch is atomic.** All that the node writes in one turn of its event loop is one *batch* of records: one write,
    one sync. A flag marks its first record, another its last. Recovery takes a batch as a whole or not at all.

@@ -20,9 +20,11 @@ from zraft.storage.segments import SECTOR_BYTES
 from zraft.storage.snapshots import MAGIC, SavedFile, examine
 
 _COMPRESSORS = {b"\x28\xb5\x2f\xfd": "zstd", b"\xfd7zXZ\x00": "xz", b"BZh": "bzip2", b"\x04\x22\x4d\x18": "lz4"}
-"""How the output of other programs begins."""
-_BOLT_MAGIC, _BOLT_OFFSET = b"\xed\xda\x0c\xed\x02\x00\x00\x00", 16
-"""How etcd's database begins: magic and version of bbolt, after the header of a page."""
+"""Compression programs that zraft cannot unpack, by the first bytes of their output."""
+_BOLT_MAGIC = b"\xed\xda\x0c\xed\x02\x00\x00\x00"
+"""The magic number and version of bbolt, which identify etcd's database file."""
+_BOLT_OFFSET = 16
+"""Where `_BOLT_MAGIC` is in that file: after the header of the first page."""
 _FIX = "use another copy, or save the cluster again"
 
 
@@ -75,7 +77,10 @@ def _unpacked(name: str, source: IO[bytes]) -> OsFile:
 
 
 def _copy(source: IO[bytes] | gzip.GzipFile) -> OsFile:
-    """Return a temporary copy. Of what is no backup it has only the beginning, since a device may have no end."""
+    """Copy `source` to a temporary file, and return that.
+
+    If the data is neither a backup nor gzip, only its first sector is copied, because a device may have no end.
+    """
     first = source.read(SECTOR_BYTES)
     with temporary_file() as copy:
         copy.write(first)
@@ -86,7 +91,7 @@ def _copy(source: IO[bytes] | gzip.GzipFile) -> OsFile:
 
 @contextmanager
 def temporary_file() -> Iterator[IO[bytes]]:
-    """Open a file without a name for a backup on its way; raise `StorageError` if it has no room."""
+    """Open an unnamed temporary file to buffer a backup; raise `StorageError` if there is no room for it."""
     try:
         with tempfile.TemporaryFile() as file:
             yield file
@@ -100,6 +105,7 @@ def temporary_file() -> Iterator[IO[bytes]]:
 
 
 def _refuse_other_formats(name: str, first: bytes) -> None:
+    """Raise `StorageError` with advice if `first`, the beginning of a file, shows a known foreign format."""
     if first.startswith(_BOLT_MAGIC, _BOLT_OFFSET):
         raise StorageError(f"{name}: is a snapshot of etcd itself; to move its data, see zraft help etcd")
     for magic, program in _COMPRESSORS.items():

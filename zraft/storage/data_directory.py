@@ -1,4 +1,4 @@
-"""A data directory as a whole: start a node from it, create one from a snapshot, put it in place or set it aside.
+"""Operations on a whole data directory: start a node from it, create it, rename it into place, or set it aside.
 
 Commands that create a data directory fill it under a temporary name beside the final one, and rename it when it is
 complete.
@@ -142,7 +142,7 @@ def create_from_entries(
 
 
 def describe_snapshot(draft: Draft, pieces: Iterable[bytes]) -> Snapshot:
-    """Return the snapshot with the data `pieces`: reads them once for size and SHA-256."""
+    """Return the `Snapshot` that describes the data `pieces`, which are read once for their size and SHA-256."""
     digest = hashlib.sha256()
     size = 0
     for piece in pieces:
@@ -165,12 +165,15 @@ def _in_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 # -- names of data directories -----------------------------------------------------------------------------------------
 
-RESTORING, RECOVERING = ".restoring", ".recovering"
-"""Suffixes of an unfinished data directory, by the command that creates it."""
+RESTORING = ".restoring"
+"""The suffix of a data directory that ``zraft snapshot restore`` has not finished."""
+RECOVERING = ".recovering"
+"""The suffix of a data directory that ``zraft cluster recover`` has not finished."""
 _COMMANDS = {
     RESTORING: "zraft snapshot restore, with the same file and configuration",
     RECOVERING: "zraft cluster recover",
 }
+"""The command that finishes a directory, by its suffix."""
 
 
 def unfinished_path(directory: Path, suffix: str) -> Path:
@@ -235,7 +238,7 @@ def has_log(directory: Path) -> bool:
 def refuse_if_unfinished(directory: Path) -> None:
     """Raise `StorageError` if a data directory has no log, and a command has left an unfinished one beside it.
 
-    A node that started without data could found a new, empty cluster.
+    A node that started without data could bootstrap a new, empty cluster.
     """
     with failures.as_storage_error("read", str(directory)):
         if has_log(directory):

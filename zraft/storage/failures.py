@@ -27,9 +27,11 @@ _ADVICE = {
     errno.ENOLCK: "two nodes could write there at once: choose another file system with --dir or storage.directory",
     errno.ENOMEM: "free some memory, and {again}",
 }
+"""What to do, by error number. `system_error` fills in ``{again}``."""
 NO_ROOM = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
-_PASSING = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM))
-"""Failures that may end by themselves, or when what is used up is freed. So the supervisor starts such a node again."""
+"""The error numbers which mean that a file cannot grow."""
+_TEMPORARY = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM))
+"""Failures that may end by themselves, or when a resource is freed. The supervisor restarts a node after these."""
 _OTHERWISE = "find the cause (the kernel's log may name it), and {again} once it is gone"
 _ELSEWHERE = "no file can be made there: name another place"
 _ADVICE_ELSEWHERE = {
@@ -88,7 +90,7 @@ def system_error(what: str, error: OSError, directory: str) -> StorageError:
         advice = _ADVICE_ELSEWHERE.get(number, advice)
     is_node = not _is_command.get()
     again = "start the node again" if is_node else "run the command again"
-    kind = TemporaryStorageError if is_node and number in _PASSING else StorageError
+    kind = TemporaryStorageError if is_node and number in _TEMPORARY else StorageError
     return kind(f"cannot {what} {where}: {text}; {advice.format(again=again)}")
 
 
@@ -106,7 +108,7 @@ def out_of_memory() -> TemporaryStorageError:
 
 
 def log_damaged(directory: str, name: str, offset: int, reason: str, node: str) -> StorageError:
-    """Return the error for a log that no crash leaves like this. Nothing has been changed by then."""
+    """Return the error for damage to the log that no crash can cause. No file has been changed at this point."""
     return StorageError(
         f"{directory}/{name}: damaged at offset {offset}: {reason}; nothing was changed: put back an intact copy of"
         f" {directory}{_or_replace('it', node)}"
@@ -114,7 +116,7 @@ def log_damaged(directory: str, name: str, offset: int, reason: str, node: str) 
 
 
 def log_too_old(directory: str, name: str, snapshot_term: int, term: int, node: str) -> StorageError:
-    """Return the error for a log that lacks the term of a snapshot beside it. Nothing has been changed by then."""
+    """Return the error for a log whose term is lower than that of a snapshot. No file has been changed yet."""
     return StorageError(
         f"{directory}/{name}: is of term {snapshot_term}, but the log knows no term above {term}: the end of the log"
         " is lost, with acknowledged entries and votes of this node; nothing was changed:"

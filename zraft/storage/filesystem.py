@@ -131,6 +131,7 @@ class OsFile:
             os.close(fd)
 
     def _named(self, error: OSError) -> OSError:
+        """Return the same error with the path of this file."""
         return OSError(error.errno, error.strerror, self._path)
 
 
@@ -139,7 +140,8 @@ class OsFileSystem:
 
     Files are created with mode 0600, directories with 0700. Symbolic links below the root are not followed.
 
-    Unless it is `writable`, read permission is enough, and nothing in the directory changes.
+    With ``writable=False``, files are opened read-only: read permission is enough, and nothing in the directory
+    changes.
     """
 
     def __init__(self, root: Path, *, writable: bool = True, creates_parents: bool = True) -> None:
@@ -156,7 +158,7 @@ class OsFileSystem:
         """Open for reading and writing; with `create`, the file must not exist yet."""
         full = self._path(path)
         file = OsFile(os.open(full, self._access | _FLAGS | (os.O_CREAT | os.O_EXCL if create else 0), 0o600), full)
-        if create and self._locks:  # A data directory, and not that of a backup.
+        if create and self._locks:  # Only a data directory is locked; the directory of a backup is not.
             inherit_owner(Path(full))
         return file
 
@@ -169,7 +171,10 @@ class OsFileSystem:
         return os.path.lexists(self._path(path))
 
     def mkdir(self, path: str) -> None:
-        """Make a directory unless it exists; the root itself durably, and its parents with `creates_parents`."""
+        """Make a directory unless it exists.
+
+        The root (an empty `path`) is made durable at once. With `creates_parents`, so are its missing parents.
+        """
         full = Path(self._path(path))
         if path:
             _make_directory(full)

@@ -1,4 +1,7 @@
-"""The file that names the generation of a data directory. Its content is a `zraft.wire.generations.Mark`."""
+"""The file that names the generation of a data directory. Its content is a `zraft.wire.generations.Mark`.
+
+Each disaster recovery (``zraft cluster recover``) begins a new *generation* of the cluster.
+"""
 
 from collections.abc import Callable
 from contextlib import closing
@@ -17,7 +20,7 @@ Content = TypeVar("Content")
 
 
 def read(fs: FileSystem, decode: Callable[[bytes], Content]) -> Content | None:
-    """Return the content of the file; None if no recovery has ever concerned this node.
+    """Return the content of the file; None if there is none, because no recovery has ever affected this node.
 
     Raises
     ------

@@ -1,4 +1,8 @@
-"""Encodes records into batches, and decodes a segment's bytes back to records with their offsets. No I/O."""
+"""Encodes records into batches, and decodes a segment's bytes back to records with their offsets. No I/O.
+
+A *record* is an entry, the term and vote, a truncation or a snapshot mark. A *batch* is the records of one write. The
+package docstring describes the format.
+"""
 
 import struct
 import zlib
@@ -55,6 +59,7 @@ class SnapshotMark(msgspec.Struct, frozen=True):
 
 
 Value = Entry | HardState | Truncate | SnapshotMark
+"""The content of a record."""
 
 
 class Record(NamedTuple):
@@ -183,6 +188,7 @@ def _seed(serial: int) -> int:
 
 
 def _padded(offset: int) -> int:
+    """Round up to a sector boundary."""
     return -(-offset // SECTOR_BYTES) * SECTOR_BYTES
 
 

@@ -4,6 +4,8 @@ Recovery changes nothing. `Recovery` finds the last segment in use, follows the 
 replays the records forwards. `Replay` applies the records, and `SlotReader` collects what the slots say. `first_batch`
 returns what the next segment begins with. `read_log` reads the log of a directory for a command, without knowing its
 owner.
+
+The package docstring explains the terms *batch*, *segment* and *slot*.
 """
 
 from collections.abc import Callable
@@ -146,6 +148,7 @@ class Replay:
         del self.entries[index - self.first_index :]
 
     def _start_after(self, record: Record, mark: SnapshotMark) -> None:
+        """Apply a snapshot mark. Later entries stay only if the log has the marked entry (paper §7)."""
         if mark.last.index < self.base.index or mark.last.term < self.base.term:
             raise Damage(record.offset, f"the snapshot goes back from {self.base} to {mark.last}")
         self.mark = mark
@@ -171,9 +174,9 @@ class SlotReader:
         self.newest: Slot | None = None
         """The newest slot; changed by `read`."""
         self._place = 0
-        """The segment that contains it: the one that it describes, the next one, or the one before."""
+        """The segment that contains `newest`: the one that the slot describes, the next one, or the one before."""
         self._complete: dict[int, bool] = {}
-        """For each segment read, whether all that its slots ever said is still readable."""
+        """For each segment that was read, whether it has a written slot and no broken one."""
 
     def read(self, block: bytes, serial: int) -> list[int]:
         """Read the slots in the first block of segment `serial`; return the offsets of broken ones."""
@@ -226,9 +229,11 @@ class Found(msgspec.Struct):
     last_batch: RecordBatch | None = None
     """That batch."""
     hard_state_before: HardState = HardState()
-    """The state before that batch, like the next two fields."""
+    """The term and vote before that batch."""
     mark_before: SnapshotMark | None = None
+    """The snapshot mark before that batch."""
     next_index_before: int = 1
+    """The index that the next entry had before that batch."""
     chain: list[Header] = []
     """The segments of the log, oldest first."""
     starts: list[SegmentStart] = []
@@ -266,12 +271,12 @@ class Found(msgspec.Struct):
     @property
     def hard_state(self) -> HardState:
         """The newest term and vote, from the records or the newest slot."""
-        ours = self.replay.hard_state
+        in_log = self.replay.hard_state
         if self.newest_slot is None:
-            return ours
-        theirs = self.newest_slot.hard_state
-        ahead = theirs.term > ours.term or (theirs.term == ours.term and ours.voted_for is None)
-        return theirs if ahead else ours
+            return in_log
+        in_slot = self.newest_slot.hard_state
+        is_slot_newer = in_slot.term > in_log.term or (in_slot.term == in_log.term and in_log.voted_for is None)
+        return in_slot if is_slot_newer else in_log
 
     @property
     def repeats_all(self) -> bool:
@@ -321,6 +326,7 @@ class Recovery:
         return found
 
     def _read_header(self, serial: int) -> Header | None:
+        """Read the header and slots of a segment. Return None if it has no intact header with this serial number."""
         name = segment_name(serial)
         block = self._read(name, BLOCK_BYTES)
         self._slots.read(block, serial)
@@ -395,6 +401,7 @@ class Recovery:
         return chain[::-1]
 
     def _replay(self, found: Found) -> None:
+        """Apply the records of all segments in the chain, and check that no entry is missing."""
         oldest = found.chain[0]
         found.replay = replay = Replay(oldest.first_index)
         for number, header in enumerate(found.chain):

@@ -1,6 +1,8 @@
 """Segment files: their names, their first block with header and slots, and their creation and reuse.
 
-The format is described in the package docstring. The records after the first block are the business of `records`.
+A *segment* is one file of the log. Its two *slots* describe the newest durable batch of records, so that recovery can
+tell a damaged log from one that a crash has interrupted. The package docstring describes the format, and `records`
+handles everything after the first block.
 """
 
 import re
@@ -165,7 +167,7 @@ class Slot(msgspec.Struct, frozen=True):
     """
 
     sequence: int
-    """Which batch: see `sequence`."""
+    """The sequence number of the batch, as the function `sequence` computes it."""
     hard_state: HardState
     last: EntryId
     """The last entry that the node may have acknowledged; (0, 0) for none."""
@@ -184,7 +186,7 @@ def slot_serial(slot: Slot) -> int:
 
 
 def slot_end(slot: Slot) -> int:
-    """Return where that batch ends in its segment."""
+    """Return the offset at which the batch that `slot` describes ends in its segment."""
     return (slot.sequence & 0xFFFFFFFF) * SECTOR_BYTES
 
 
@@ -292,8 +294,8 @@ class NextSegment:
         """Open from the first step on."""
         self._filled = 0
         """How many bytes are preallocated already."""
-        self._named = False
-        """Its name is durable. Only then may anything important be written to it."""
+        self._has_durable_name = False
+        """Whether its name is durable. Only then may anything important be written to it."""
 
     def reuse(self, file: UnusedFile) -> None:
         """Use an existing unused file instead of a new one; it is extended if it is too small."""
@@ -313,7 +315,7 @@ class NextSegment:
 
     def step(self, *, fills_all: bool = False) -> bool:
         """Do the next piece of work, with one sync; return whether there is more to do."""
-        if self._named:
+        if self._has_durable_name:
             return False
         if self._file is None:
             self._file = self._fs.open(self.name, create=True)
@@ -325,12 +327,12 @@ class NextSegment:
             self._filled = end
             return True
         self._fs.sync_directory()
-        self._named = True
+        self._has_durable_name = True
         return False
 
     def finish(self) -> File:
         """Do the remaining work, and return the file, ready for use. The caller closes it."""
-        while not self._named:
+        while not self._has_durable_name:
             self.step(fills_all=True)  # A start or a write waits, and on a slow disk each sync takes seconds.
         assert self._file is not None, "a segment with a name and without a file"
         file = self._file

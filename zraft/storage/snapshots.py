@@ -68,7 +68,8 @@ def encode_head(cluster_id: int, snapshot: Snapshot) -> bytes:
 def read_head(file: File, *, may_have_trailer: bool = False) -> tuple[int, Snapshot]:
     """Return the cluster id, and which snapshot `file` holds; raise ValueError if it is damaged or too short.
 
-    What ``etcdctl snapshot save`` has written has a trailer: zeros up to a whole sector, and the SHA-256 of all before.
+    The *head* is everything before the data. A file that ``etcdctl snapshot save`` has written also has a *trailer*:
+    zeros up to a whole sector, and then the SHA-256 of all earlier bytes.
     """
     first = file.pread(SECTOR_BYTES, 0)
     if len(first) < SECTOR_BYTES:
@@ -94,6 +95,7 @@ def read_head(file: File, *, may_have_trailer: bool = False) -> tuple[int, Snaps
 
 
 def _check_trailer(file: File, length: int) -> None:
+    """Raise ValueError unless the first `length` bytes of the file are followed by their SHA-256."""
     digest = hashlib.sha256()
     for offset in range(0, length, PIECE_BYTES):
         digest.update(file.pread(min(PIECE_BYTES, length - offset), offset))
@@ -107,6 +109,7 @@ def data_offset(membership: Membership) -> int:
 
 
 def _padded(length: int) -> int:
+    """Round up to a whole number of sectors."""
     return -(-length // SECTOR_BYTES) * SECTOR_BYTES
 
 
@@ -133,7 +136,10 @@ def examine(file: File, *, may_have_trailer: bool = False) -> tuple[int, Snapsho
 
 @contextmanager
 def bad_sectors_are_damage() -> Iterator[None]:
-    """Raise ValueError if the disk cannot read a sector, since another snapshot may do. Only for blocks that read."""
+    """Turn an unreadable sector (EIO) into ValueError, like other damage, so that another snapshot can be used.
+
+    Use this only around code that reads, and does not write.
+    """
     try:
         yield
     except OSError as error:
@@ -426,6 +432,7 @@ class SnapshotFiles:
         return self._fs.list(DIRECTORY) if self._fs.exists(DIRECTORY) else []
 
     def _find(self, name: str) -> None:
+        """Read the head of a file, and add the snapshot to `kept` or to the damaged files."""
         file = self._fs.open(f"{DIRECTORY}/{name}")
         try:
             with bad_sectors_are_damage():
@@ -524,7 +531,7 @@ class _Transfer:
     def is_damaged(self, offset: int, data: bytes) -> bool:
         """Take the piece at `offset`; return whether the file is now known to be damaged.
 
-        This shows at the end of the file, if all pieces were read here in order. A piece may repeat, but none may be
+        Damage shows at the end of the file, if all pieces were read in order. A piece may repeat, but none may be
         missing.
         """
         if not data:

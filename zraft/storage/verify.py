@@ -2,6 +2,9 @@
 
 It applies the same rules as `recovery`, but goes on after damage: one damaged place does not hide another. It changes
 nothing, takes no lock, and holds one segment in memory at a time.
+
+`verify` returns the `Findings`. `_DirectoryCheck` goes through the files, and `RecordChecker` through their records.
+The package docstring explains the terms *batch*, *segment* and *slot*.
 """
 
 from array import array
@@ -88,11 +91,13 @@ class Findings(msgspec.Struct):
 
     directory: str
     cluster_id: int | None = None
-    """From the newest intact header, like the next two fields."""
+    """The cluster in the newest intact header; None if there is no such header."""
     node: NodeId | None = None
+    """The node in that header."""
     disk_id: str | None = None
+    """The disk id in that header."""
     hard_state: HardState = HardState()
-    """As of the end of the log."""
+    """The term and vote at the end of the log."""
     base: EntryId = EntryId(0, 0)
     """The entry right before the log."""
     last: EntryId = EntryId(0, 0)
@@ -103,7 +108,7 @@ class Findings(msgspec.Struct):
     snapshots: list[SnapshotFound] = []
     damage: list[Problem] = []
     notes: list[Problem] = []
-    """What is not damage: incomplete writes, and files that the next start removes."""
+    """Findings that are not damage: incomplete writes, and files that the next start removes."""
 
     def add_damage(self, file: str, offset: int | None, what: str, advice: str | None = None) -> None:
         """Add damage; without `advice`, the advice for a damaged log applies."""
@@ -145,7 +150,7 @@ def verify(fs: FileSystem) -> Findings:
     if not serials:
         raise NotFound(f"{fs}: no log in it; name the data directory of a node (storage.directory/NODE)")
     with failures.as_storage_error("read", str(fs)):
-        return _Reading(fs, sorted(serials), snapshot_names, trace).run()
+        return _DirectoryCheck(fs, sorted(serials), snapshot_names, trace).run()
 
 
 class _Segment:
@@ -163,8 +168,8 @@ class _Segment:
         """The offsets of its damaged slots."""
 
 
-class _Reading:
-    """One reading of a data directory."""
+class _DirectoryCheck:
+    """One pass over a data directory, which collects the `Findings`."""
 
     def __init__(self, fs: FileSystem, serials: list[int], snapshot_names: list[str], trace: str | None) -> None:
         self._fs = fs
@@ -172,7 +177,7 @@ class _Reading:
         self._snapshot_names = snapshot_names
         self._found = Findings(str(fs))
         self._trace = trace
-        """A name that shows that the log was begun, if no segment does."""
+        """The name of a file which proves that the directory once had a log; None if there is no such file."""
         self._slots = SlotReader()
         self._checker = RecordChecker()
         self._last_at_slot: EntryId | None = None
@@ -262,11 +267,12 @@ class _Reading:
                 self._found.add_note(newest.name, BLOCK_BYTES, what)
             return []
         chain = [used[-1]]
-        while (before := self._before(chain[-1])) is not None:
+        while (before := self._previous_segment(chain[-1])) is not None:
             chain.append(before)
         return chain[::-1]
 
-    def _before(self, segment: _Segment) -> _Segment | None:
+    def _previous_segment(self, segment: _Segment) -> _Segment | None:
+        """Return the segment before this one in the chain; None if the chain begins here."""
         header = segment.header
         if header is None:
             lower = [serial for serial, each in self._segments.items() if serial < segment.serial and each.is_used]
@@ -322,6 +328,7 @@ class _Reading:
             checker.has_gap = False
 
     def _check_slots(self, segment: _Segment) -> None:
+        """Report broken slots. A crash can break one of the two, so only two broken ones are damage."""
         what = "a slot whose checksum does not match"
         for offset in segment.broken:
             if len(segment.broken) == 1:
@@ -396,7 +403,7 @@ class _Reading:
             found.add_damage(
                 newest,
                 found.segments[-1].end if chain else BLOCK_BYTES,
-                f"the log ends here, though it once went on to {upto}: to entry {_shown(slot.last)}, in term"
+                f"the log ends here, though it once went on to {upto}: to entry {_format_id(slot.last)}, in term"
                 f" {slot.hard_state.term} with {vote}",
                 None
                 if not chain
@@ -404,7 +411,7 @@ class _Reading:
                 " and until then the node votes for no candidate that lacks them; or put back an intact copy",
             )
         elif reached != slot.last and found.last < slot.last:
-            what = f"entries up to {_shown(slot.last)} were lost; a leader has not sent them again yet"
+            what = f"entries up to {_format_id(slot.last)} were lost; a leader has not sent them again yet"
             found.add_note(newest, None, what)
 
     def _list_others(self, chain: list[_Segment]) -> None:
@@ -427,7 +434,7 @@ def _has_first_batch(data: bytes, serial: int) -> bool:
         return True
 
 
-def _shown(id: EntryId) -> str:
+def _format_id(id: EntryId) -> str:
     return f"{id.index}@{id.term}"
 
 
@@ -534,7 +541,7 @@ class RecordChecker:
 
     def _check_mark(self, offset: int, mark: SnapshotMark, report: Report) -> None:
         if mark.last.index < self.base.index or mark.last.term < self.base.term:
-            report(offset, f"the snapshot goes back from {_shown(self.base)} to {_shown(mark.last)}")
+            report(offset, f"the snapshot goes back from {_format_id(self.base)} to {_format_id(mark.last)}")
         try:
             decode_membership(mark.membership)
         except (msgspec.MsgspecError, UnicodeDecodeError):
@@ -556,6 +563,7 @@ _decode_ballot = msgspec.msgpack.Decoder(Ballot).decode
 
 
 def _is_readable(entry: Entry) -> bool:
+    """Return whether an entry is of a known kind, and whether its membership or ballot, if any, can be decoded."""
     try:
         if entry.kind == EntryKind.MEMBERSHIP:
             return bool(decode_membership(entry.data).voters)
@@ -592,6 +600,7 @@ def _check_snapshots(fs: FileSystem, found: Findings, names: list[str]) -> None:
 
 
 def _check_snapshot(fs: FileSystem, found: Findings, path: str, name: str) -> None:
+    """Read one snapshot file, and add it and any damage to `found`."""
     shown = SnapshotFound(path, 0)
     found.snapshots.append(shown)
     advice = "the next start sets it aside and uses an older snapshot, if one is intact"
@@ -612,7 +621,7 @@ def _check_snapshot(fs: FileSystem, found: Findings, path: str, name: str) -> No
     if found.cluster_id is not None and cluster_id != found.cluster_id:
         found.add_damage(path, None, f"a snapshot of cluster {cluster_id:016x}", "move it away")
     elif file_name(snapshot.last) != name:
-        what = f"the snapshot at entry {_shown(snapshot.last)} under a wrong name"
+        what = f"the snapshot at entry {_format_id(snapshot.last)} under a wrong name"
         found.add_damage(path, None, what, advice)
     else:
         shown.intact = True

@@ -1,7 +1,8 @@
 """The write-ahead log of a node: opened once, then one write and one sync for each batch.
 
 `Storage` writes batches and manages the files. `SlotWriter` records in the slots what is durable. `Tail` remembers the
-end of the log, since a writer keeps no entries in memory.
+end of the log, since a writer keeps no entries in memory. The package docstring explains the terms *batch*, *segment*
+and *slot*.
 """
 
 from bisect import bisect_right
@@ -70,14 +71,15 @@ class Storage:
         self._file: File | None = None
         """The segment in use; None only while opening and after `close`."""
         self._serial = 0
-        """Its serial number."""
+        """The serial number of the segment in use."""
         self._size = 0
-        """Its size."""
+        """The size of the segment in use."""
         self._end = 0
-        """Where the next batch goes."""
+        """The offset in that segment where the next batch goes."""
         self._hard_state = HardState()
-        """The current one on disk; repeated at the beginning of each segment, like `_mark`."""
+        """The term and vote on disk. Each segment repeats them at its beginning."""
         self._mark: SnapshotMark | None = None
+        """The newest snapshot mark on disk, which each segment also repeats."""
         self._slots = SlotWriter(Tail(_NONE), None, _NONE)
         """Records in the slots what is durable."""
         self._next = NextSegment(fs, 1, segment_bytes)
@@ -162,7 +164,7 @@ class Storage:
             self._mark = batch.mark
             self._begin_after(next(each.begins_after for each in reversed(writes) if each.begins_after is not None))
         if any(each.lost for each in writes):
-            self.settle()  # Only a slot records that.
+            self.settle()  # Only a slot records that acknowledged entries were lost.
 
     @property
     def end(self) -> tuple[str, int]:
@@ -244,7 +246,7 @@ class Storage:
         self._with_snapshots(lambda: self.snapshots.fetch(target, wanted))
 
     def take_news(self) -> list[DiskNews]:
-        """Return what became of snapshots since the last call."""
+        """Return the results of snapshot work since the last call."""
         return self.snapshots.take_news()
 
     def pieces(self, snapshot: Snapshot) -> Iterator[bytes]:
@@ -280,7 +282,7 @@ class Storage:
         self._begin_segment(first_batch(found))
         self._slots.note_durable([], self._serial, self._end, self._hard_state)
         if len(self.segments) == 1:
-            self._next.create()  # No segment before it records the one in use, so this name has to.
+            self._next.create()  # No earlier segment proves that this one is in use, so the next file must.
         if found.last is not None and not found.repeats_all and not found.is_short:
             cut_preallocated(self._fs, found.last.serial, found.last_end)
         for serial in found.unreadable:
@@ -360,6 +362,7 @@ class Storage:
             raise self._fail("keep a snapshot in", error) from error
 
     def _fail(self, what: str, error: OSError) -> StorageError:
+        """Record a disk failure, so that all later calls raise it, and return it."""
         self._failure = failures.system_error(what, error, str(self._fs))
         return self._failure
 
@@ -429,11 +432,11 @@ class SlotWriter:
         self._newest = newest
         """The newest slot, written or not."""
         self._place = 0
-        """Which of the two places it goes to."""
+        """Which of the two slots of the segment is written next: 0 or 1."""
         self._unannounced = 0
-        """The segment before the one in use, until it records that there is another; else 0."""
+        """The serial number of the previous segment, until `announce_segment` has written a slot to it; else 0."""
         self.committed = self._recorded = _NONE if newest is None else newest.committed
-        """The last committed entry: for the next slot, and as the last slot of `write` has it."""
+        """The last committed entry. `committed` goes into the next slot; `_recorded` is what `write` stored last."""
 
     @property
     def is_settled(self) -> bool:
@@ -515,8 +518,9 @@ class _Batch(NamedTuple):
     values: list[Value]
     """Its records, in order; empty if there is nothing to write."""
     hard_state: HardState
-    """The current one after the batch, like `mark`."""
+    """The term and vote after the batch."""
     mark: SnapshotMark | None
+    """The newest snapshot mark after the batch."""
     lowest_index: Index
     """The lowest index at which the batch writes an entry, or could."""
 

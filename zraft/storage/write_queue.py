@@ -35,7 +35,7 @@ class Unsaved(msgspec.Struct, frozen=True):
     """A snapshot of the node's own state was not written, though the disk works."""
 
     reason: str
-    """For the log."""
+    """Why it was not written, for the node's log messages."""
     machine: str = ""
     """The state machine that has not returned its state; empty if the reason is another."""
 
@@ -63,10 +63,11 @@ class Damaged(msgspec.Struct, frozen=True):
 
     snapshot: Snapshot
     path: str
-    """Its file, for the log."""
+    """The path of its file, for the node's log messages."""
 
 
 DiskNews = Saved | Unsaved | Stored | Fetched | Damaged
+"""A result of the disk thread's work on snapshots."""
 
 
 class WriteQueue(Protocol):
