@@ -19,7 +19,7 @@ from zraft.simulation.plan import Plan, Recipe
 from zraft.simulation.run import Report, run
 
 SEEDS_PER_PROCESS_MAX = 100
-"""A worker process is replaced after so many simulations, to release its memory."""
+"""A worker process is replaced after this many simulations, to release its memory."""
 SHRINK_RUNS_MAX = 200
 """Maximum number of simulations to make one failure smaller."""
 Finished = tuple[Recipe, Report]

@@ -15,13 +15,15 @@ class ClientProcess:
         self._context = context
         self._names: list[bytes] = []
         """Its names in the network."""
-        self._paused_ms = self._resumes_ms = -1.0
-        """When its last pause has begun, and when that ends."""
+        self._paused_ms = -1.0
+        """When its last pause began."""
+        self._resumes_ms = -1.0
+        """When that pause ends."""
         self._is_killed = False
 
     @property
     def ran_until_ms(self) -> float:
-        """The present time; at the end of a pause, its beginning, since the process has done nothing in between."""
+        """When the process last ran: now, or the beginning of the pause if it is paused or just resuming."""
         return self._paused_ms if self._context.now <= self._resumes_ms else self._context.now
 
     def attach(self, name: bytes, receive: Callable[[list[bytes]], None]) -> None:
@@ -43,7 +45,8 @@ class ClientProcess:
 
     def pause(self, duration_ms: float) -> None:
         """Stop the process for a while, as SIGSTOP does."""
-        self._paused_ms, self._resumes_ms = self.ran_until_ms, self._context.now + duration_ms
+        self._paused_ms = self.ran_until_ms
+        self._resumes_ms = self._context.now + duration_ms
 
     def cut_off(self, duration_ms: float) -> None:
         """Cut its links to all nodes for a while."""
@@ -55,6 +58,7 @@ class ClientProcess:
         self._is_killed = True
 
     def _run(self, action: Action) -> object:
+        """Run `action` now, or after the pause, or never if the process was killed."""
         if self._is_killed:
             return STALE
         if self._context.now < self._resumes_ms:
@@ -70,13 +74,13 @@ class Timer:
         self._process = process
         self._action = action
         self._number = 0
-        """Of the newest setting; earlier ones are obsolete."""
+        """Counts the calls of `set`. An event that an earlier call has scheduled does nothing."""
 
     def set(self, time_ms: float | None) -> None:
         """Replace the time; None for never."""
         self._number += 1
         if time_ms is not None:
-            self._process.at(time_ms, partial(self._ring, self._number))
+            self._process.at(time_ms, partial(self._fire, self._number))
 
-    def _ring(self, number: int) -> object:
+    def _fire(self, number: int) -> object:
         return self._action() if number == self._number else STALE

@@ -37,7 +37,7 @@ from zraft.wire.requests import Answer, Batch, CloseSession, Commands, From, Ope
 LOCK_CLIENTS = 3
 """How many clients compete for a lock."""
 WAITING_MAX = 32
-"""A client of the open loop creates no more commands while so many wait."""
+"""A client of the open loop creates no more commands while this many wait."""
 RANDOM_NODE_SHARE = 0.2
 """Share of requests that are sent to a random node instead of the leader."""
 SOURCES = (6, 3, 1)
@@ -56,8 +56,8 @@ PADDING_MAX = 300
 class Workload:
     """All clients of a simulation.
 
-    Beside the clients of the plan, `session_clients` clients use the product's code. With `coordinates`, there are also
-    clients that wait for a lock, and clients that watch.
+    The plan gives the number of the simulator's own clients. `session_clients` more use the product's client code. With
+    `coordinates`, there are also clients that compete for a lock, and clients that watch keys.
 
     Attributes
     ----------
@@ -105,7 +105,7 @@ class Workload:
 
     @property
     def pending(self) -> int:
-        """Number of operations that have not ended, and of watches that have not seen all changes."""
+        """Number of operations that have not ended, and of clients whose watches have not seen all changes."""
         if not self.watch_clients:
             return self.history.pending
         spaces = [process.machines.space for process in self.context.checker.running.values()]
@@ -149,6 +149,7 @@ class Client:
         self._writing: Request | None = None
         """The request in progress that uses, opens or closes the session."""
         self._is_thinking = False
+        """Whether the next request is already scheduled."""
         self._process = ClientProcess(self.context)
         self._process.attach(self.name, self._receive)
 
@@ -209,11 +210,14 @@ class Client:
             operations.append(self._waiting.popleft())
         self._sequence += 1
         for position, operation in enumerate(operations):
-            operation.session, operation.sequence, operation.position = self._session, self._sequence, position
+            operation.session = self._session
+            operation.sequence = self._sequence
+            operation.position = position
         batch = Batch(self._session, self._sequence, machine, [operation.request for operation in operations])
         self._writing = self._send(Commands(0), operations, encode(batch))
 
     def _send(self, message: msgspec.Struct, operations: list[Operation], batch: bytes | None = None) -> "Request":
+        """Send a new request, usually to the leader. Faults may make the client give up early, or crash."""
         patience = float("inf")
         if self.context.fault_happens("client_gives_up", self.random):
             # In half of the cases 0: the client gives up at the first refusal, which must then be final.
@@ -289,6 +293,7 @@ class Client:
         self._end(request)
 
     def _end(self, request: "Request") -> None:
+        """End a request, and continue with the next batch or request."""
         request.has_ended = True
         if request is self._writing:
             self._writing = None
@@ -308,6 +313,7 @@ class Client:
     # -- crashes -------------------------------------------------------------------------------------------------------
 
     def _crash(self) -> None:
+        """Crash and start again. Sent requests have an unknown outcome, and unsent commands have failed."""
         self._process.kill()
         history = self._workload.history
         for request in dict.fromkeys(self._requests.values()):
@@ -528,6 +534,7 @@ class RequestGenerator:
         return kv.encode(kv.Get(self._key()))
 
     def _change(self) -> bytes:
+        """Return a random put, delete or compare-and-set."""
         key = self._key()
         kind = self._random.random()
         if kind < 0.55:  # noqa: PLR2004 - share of puts

@@ -46,7 +46,7 @@ class Context:
         self.random = SeededRandom(plan.seed)
         self.timeline = timeline or Timeline()
         self.observer: Observer | None = None
-        """Gets the events of the nodes; None if no one watches."""
+        """Gets the events of the nodes; None if the simulation is not observed."""
         self.hits: Counter[str] = Counter()
         self.network = Network(self.timeline, plan, self.random.of("net"), self.hits)
         self.checker = InvariantChecker(plan.digest_entries, self.empty_state)
@@ -58,9 +58,9 @@ class Context:
         self.addresses = list(self.ids)
         """Where nodes run: each at its own name, and clones elsewhere."""
         self.broken: dict[NodeId, set[str]] = {id: set() for id in self.ids}
-        """The scripts that fail on each node, and on its clone: ``check``, ``follower``, ``leader_changed``."""
+        """The hooks and checks that fail on each node and its clone: ``check``, ``follower``, ``leader_changed``."""
         self.applied_at: dict[Index, float] = {}
-        """When the first node has applied each entry, in true time."""
+        """When each entry was first applied on any node, in true time."""
         self.own_commands: dict[tuple[Index, int], tuple[bytes, Applied]] = {}
         """The commands that the user's machine was given, in order, by their entry and their place in it."""
         self.clients: list[bytes] = []
@@ -108,7 +108,7 @@ class Context:
         self.network.send(client, node, frames)
 
     def fault_happens(self, kind: str, random: Random) -> bool:
-        """Draw whether a fault of clients or scripts happens now, and count it."""
+        """Draw whether a fault of clients or hooks happens now, and count it."""
         if self.healed or not chance(random, self.plan.faults.get(kind, 0.0)):
             return False
         self.hits[kind] += 1

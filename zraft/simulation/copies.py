@@ -1,4 +1,9 @@
-"""Faults that come from copies of a disk: a clone at another address, and a follower that is rolled back."""
+"""Faults that come from copies of a disk: a clone at another address, and a follower that is rolled back.
+
+A *clone* runs on a copy of a node's disk, so two processes claim to be the same member. The leader may then *move* the
+member to the address of the other process. A *rollback* replaces a follower's disk by an older copy, as restoring the
+snapshot of a virtual machine does.
+"""
 
 from collections.abc import Callable
 from random import Random
@@ -16,19 +21,22 @@ from zraft.simulation.violation import Violation
 from zraft.wire.scriptlease import PeerMessage
 
 ABSENCE_SPANS = 4
-"""How long the process that counts as a cloned member stays down, in durations of other faults: enough for a move."""
+"""How many times longer than other faults a clone or its original stays away. That is long enough for a move."""
 WAIT_TIMEOUTS = 5
-"""How many election timeouts a fault waits for its moment."""
-LOOKS_PER_HEARTBEAT = 4
+"""How many election timeouts a rollback waits for a suitable moment."""
+POLLS_PER_HEARTBEAT = 4
 
 
 class Copy(NamedTuple):
-    """A disk as it was once, and its model."""
+    """A copy of a disk, with the model of what is durable on it."""
 
     disk: Disk
     durable: Durable
     is_alone: bool
-    """Its node was the only voter. Listed by hand, its clone would be a second cluster, which nobody can notice."""
+    """Whether its node was the only voter.
+
+    If addresses are listed by hand, the clone of such a node would be a second cluster, and no node could detect that.
+    """
 
 
 class Copies:
@@ -45,7 +53,7 @@ class Copies:
         self._random = random
         self._undo_later = undo_later
         self._taken: dict[NodeId, Copy] = {}
-        self._step_ms = self._context.plan.heartbeat_ms / LOOKS_PER_HEARTBEAT
+        self._step_ms = self._context.plan.heartbeat_ms / POLLS_PER_HEARTBEAT
 
     def _older_copy(self, node: SimulatedNode) -> Copy | None:
         """Return the last copy of a node's present data directory, and take the next one."""
@@ -80,7 +88,7 @@ class Copies:
         return self._keep_down(node) if chance(random, 0.5) else True
 
     def _keep_down(self, host: SimulatedNode) -> bool:
-        """Stop a process, or cut it off, so that it still believes to be the member."""
+        """Stop a process for a while, or partition it, in which case it still considers itself the member."""
         if chance(self._random, 0.5):
             others = [each for each in self._context.addresses if each != host.address]
             pairs = [pair for each in others for pair in ((host.address, each), (each, host.address))]
@@ -121,6 +129,7 @@ class Copies:
         return self._context.now + WAIT_TIMEOUTS * self._context.plan.election_upper_ms
 
     def _roll_back_soon(self, node: SimulatedNode, copy: Copy, until: float) -> None:
+        """Roll the disk back to `copy` as soon as that is safe; give up at the time `until`."""
         simulation = self._simulation
         context = self._context
         if context.healed or context.now > until or node.id in simulation.clones or simulation.restoring is not None:
@@ -134,7 +143,7 @@ class Copies:
             _Rollback(simulation, node, leader, present, self._deadline).begin(copy)
 
     def _leader_of(self, node: SimulatedNode) -> Process | None:
-        """Return the leader of a follower, if it knows that the follower has acknowledged an entry of its term last."""
+        """Return a follower's leader, if both agree on the follower's last entry and that is of the current term."""
         follower = node.process
         for process in self._simulation.leaders() if follower is not None and node.has_all_entries else ():
             role = process.raft.role
@@ -164,17 +173,19 @@ def copy_of(node: SimulatedNode) -> Copy | None:
 def start_clone(simulation: Simulation, node: SimulatedNode, copy: Copy) -> SimulatedNode:
     """Start a copy of a node's disk at another address, and return that host."""
     simulation.clones[node.id] = clone = SimulatedNode(simulation.context, node.id, f"{node.id}b")
-    clone.disk, clone.durable, clone.joins = copy.disk, copy.durable, node.joins
+    clone.disk = copy.disk
+    clone.durable = copy.durable
+    clone.joins = node.joins
     simulation.context.checker.durables[node.id, copy.durable.disk_id].append(copy.durable)
     clone.start_now()
     return clone
 
 
 class _Rollback:
-    """A follower from the rollback of its disk until a heartbeat reveals it.
+    """Follows a rollback until a heartbeat tells the follower which entries it had acknowledged.
 
-    No protocol survives a leader that fails before that. So the follower hears only these heartbeats meanwhile, and
-    gets its `present` disk back if none comes in time.
+    No protocol is safe if the leader fails before that. So in the meantime the follower receives only such heartbeats,
+    and the rollback is undone if none arrives by the time `until`. `present` is the disk before the rollback.
     """
 
     def __init__(
@@ -187,27 +198,30 @@ class _Rollback:
         assert isinstance(leader.raft.role, Leader), "it leads"
         self._leader = leader
         self._after: tuple[Term, int] = leader.raft.term, leader.raft.role.rounds.sent
-        """Later heartbeats of this term know all acknowledgements."""
-        self._told: Process | None = None
+        """The leader's term and last heartbeat round. Later rounds of this term know all acknowledgements."""
+        self._informed: Process | None = None
+        """The follower's process that has received such a heartbeat; None until then."""
 
     def begin(self, copy: Copy) -> None:
         node = self._node
         node.put_disk(copy.disk, copy.durable, has_lost=True)
-        node.hears = self._hears
+        node.hears = self._lets_through
         node.start_now()
-        self._look()
+        self._poll()
 
-    def _hears(self, message: PeerMessage) -> bool:
+    def _lets_through(self, message: PeerMessage) -> bool:
+        """Return whether the follower may receive a message, and record it if so."""
         if not isinstance(message, Heartbeat) or message.term != self._after[0] or message.round <= self._after[1]:
             return False
-        self._told = self._node.process
+        self._informed = self._node.process
         return True
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
+        """Check that the follower knows what it has lost (I17), or undo the rollback, or keep waiting."""
         node = self._node
         context = self._simulation.context
-        if self._told is not None and self._told is node.process and copy_of(node) is not None:
-            known = max(self._told.raft.log.last, self._told.raft.acknowledged)
+        if self._informed is not None and self._informed is node.process and copy_of(node) is not None:
+            known = max(self._informed.raft.log.last, self._informed.raft.acknowledged)
             last = self._present.durable.last
             if known != last:
                 raise Violation("I17", f"{node.id} was rolled back, and keeps its promises up to {known}, not {last}")
@@ -217,7 +231,7 @@ class _Rollback:
             node.put_disk(self._present.disk, self._present.durable, has_lost=False)
             node.start_now()
         else:
-            context.timeline.after(context.plan.heartbeat_ms / LOOKS_PER_HEARTBEAT, self._look)
+            context.timeline.after(context.plan.heartbeat_ms / POLLS_PER_HEARTBEAT, self._poll)
             return
         node.hears = None
         self._simulation.restoring = None

@@ -1,4 +1,7 @@
-"""Recoveries, right and mistaken, among the other faults of a plan; old members return, and hosts join again.
+"""Disaster recoveries, both justified and mistaken, among the other faults of a plan.
+
+After a recovery, old members come back with their data, and hosts join again. A *side* is one generation of the
+cluster: the original one, or one that a recovery has begun. A side *serves* while it has an established leader.
 
 A recovery loses acknowledged writes, which the checkers of clients would report. So this runs in a cluster of its own,
 with a `GenerationChecker`.
@@ -42,16 +45,19 @@ from zraft.wire.splitbrain import SPLIT_BRAIN
 LEFT_OUT = frozenset((*COMMAND_FAULTS, *COPY_FAULTS, *SERVICE_FAULTS, "wipe", "bit_rot", "wall_jump", "hook_fails"))
 LEFT_OUT -= {"transfer"}
 """Faults that need one membership, or would keep a side from serving for a reason of their own."""
-CALMER = 4
-"""Other faults come so many times less often, so that sides get to serve."""
+FAULT_INTERVAL_FACTOR = 4
+"""Other faults are this many times rarer than in the first cluster, so that the sides have time to serve."""
 EPOCH_US = 1_800_000_000_000_000
+"""The wall clock at the start."""
 SKEW_US = 50_000
-"""The wall clock at the start, and how far that of a host is off at most."""
+"""The maximum error of a host's wall clock."""
 # In election timeouts.
 STEP_TIMEOUTS = 5
+"""The longest wait between two steps of the operator."""
 SETTLE_TIMEOUTS = 30
+"""The time within which the cluster must reach an expected state."""
 STEADY_TIMEOUTS = 6
-"""For how long the end must last: longer than any node waits for another generation."""
+"""How long the final state must last. This is longer than any node waits for another generation."""
 
 
 def disaster_plan(plan: Plan) -> Plan | None:
@@ -59,7 +65,7 @@ def disaster_plan(plan: Plan) -> Plan | None:
     if plan.machine or plan.nodes == 1 or not plan.faults.keys() & DISASTER_FAULTS.keys():
         return None
     faults = {
-        kind: rate * CALMER if kind in FAULTS and kind not in MESSAGE_FAULTS else rate
+        kind: rate * FAULT_INTERVAL_FACTOR if kind in FAULTS and kind not in MESSAGE_FAULTS else rate
         for kind, rate in plan.faults.items()
         if kind not in LEFT_OUT
     }
@@ -76,7 +82,7 @@ def disaster_plan(plan: Plan) -> Plan | None:
 
 
 class Disasters:
-    """A simulated cluster, and its operator on a bad night. All nodes are started."""
+    """A simulated cluster, and an operator who recovers it from disasters. All nodes are started."""
 
     def __init__(self, plan: Plan) -> None:
         self.simulation = Simulation(plan)
@@ -156,7 +162,7 @@ class Disasters:
         found = sorted(self.simulation.leaders(), key=lambda process: process.raft.term)
         return {self.checker.side_of(each.raft.term): each for each in found if each.raft.is_established}
 
-    # -- a random night ------------------------------------------------------------------------------------------------
+    # -- random disasters ----------------------------------------------------------------------------------------------
 
     def run(self) -> None:
         """Cause one or two disasters, and end all faults; raise `Violation` if an invariant does not hold."""
@@ -177,6 +183,7 @@ class Disasters:
         self._check_end()
 
     def _write(self) -> None:
+        """Let each leader propose an entry, now and in every election timeout."""
         for process in self.simulation.leaders():
             process.call_soon(partial(_propose, process))
         self.context.timeline.after(self._timeout_ms, self._write)
@@ -199,6 +206,7 @@ class Disasters:
         return list(current.voters) if is_stored else []
 
     def _cause(self, kind: str, voters: list[NodeId]) -> None:
+        """Halt hosts and recover one or two voters. Then boot, reconnect and add the others, in a random order."""
         random = self._random
         ids = self.context.ids
         is_mistake = kind == "recover_by_mistake"
@@ -214,7 +222,13 @@ class Disasters:
         reconnect = self.context.network.cut(between(survivors[:1], apart))
         self.boot(*survivors)
         boot_others = partial(self.boot, *random.sample(ids, len(ids) - 1))
-        steps: list[Callable[[], None]] = [boot_others, reconnect, self._grow, self._grow, self._mix]
+        steps: list[Callable[[], None]] = [
+            boot_others,
+            reconnect,
+            self._add_host,
+            self._add_host,
+            self._replace_foreign_member,
+        ]
         for step in random.sample(steps, len(steps)):
             self._wait()
             step()
@@ -222,7 +236,7 @@ class Disasters:
     def _wait(self) -> None:
         self.simulation.run_for(self._timeout_ms * STEP_TIMEOUTS * self._random.random() ** 2)
 
-    def _grow(self) -> None:
+    def _add_host(self) -> None:
         """Let a host join the newest side."""
         leader = self._newest_leader()
         if leader is not None and (
@@ -230,7 +244,7 @@ class Disasters:
         ):
             self.join(leader, self._random.choice(others), keeps_data=chance(self._random, 0.3))
 
-    def _mix(self) -> None:
+    def _replace_foreign_member(self) -> None:
         """Have each leader forget the disk id of a member that another side has, as ``zraft member replace`` could."""
         for side, leader in self.leaders().items():
             gone = [id for id in leader.raft.peers if self._side_of(self.simulation.nodes[id]) not in (None, side)]
@@ -238,19 +252,20 @@ class Disasters:
                 leader.call_soon(partial(_change, leader, Change(renew=(gone[0],))))
 
     def _check_end(self) -> None:
+        """Check that the cluster reaches an acceptable final state in time, and stays in it (L6)."""
         self.checker.checked["L6"] += 1
         simulation = self.simulation
         until = self.context.now + SETTLE_TIMEOUTS * self._timeout_ms
         steady = 0
         while steady < STEADY_TIMEOUTS:
             simulation.run_for(self._timeout_ms)
-            flaw = self._flaw()
-            steady = 0 if flaw else steady + 1
-            if flaw and self.context.now > until:
-                raise Violation("L6", flaw)
+            problem = self._problem()
+            steady = 0 if problem else steady + 1
+            if problem and self.context.now > until:
+                raise Violation("L6", problem)
 
-    def _flaw(self) -> str:
-        """Return what is wrong with the present state as the end; empty if nothing is."""
+    def _problem(self) -> str:
+        """Return why the current state is not acceptable as the final one; empty if it is."""
         leaders = self.leaders()
         for process in self.simulation.running():
             side = self.checker.side_of(process.raft.term)
@@ -271,5 +286,5 @@ def _propose(leader: Process) -> None:
 
 
 def _change(leader: Process, change: Change) -> None:
-    with suppress(Refused):  # As when leadership has moved. The night goes on without this step.
+    with suppress(Refused):  # For example, leadership has moved. The simulation skips this step.
         leader.raft.change_membership(change, leader.clock.now_ms())

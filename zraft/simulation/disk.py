@@ -41,7 +41,9 @@ class Inode:
     def copy(self) -> "Inode":
         """Return a copy, with the same unsynced changes."""
         twin = Inode(is_directory=self.is_directory)
-        twin.visible, twin.durable, twin.unsynced = bytearray(self.visible), bytearray(self.durable), [*self.unsynced]
+        twin.visible = bytearray(self.visible)
+        twin.durable = bytearray(self.durable)
+        twin.unsynced = [*self.unsynced]
         return twin
 
     def write(self, offset: int, data: bytes) -> None:
@@ -119,7 +121,7 @@ class Disk:
     full, read_only : bool
         Whether no file can grow, and whether nothing can change.
     short_by : int
-        The next write omits so many bytes and fails; 0 for none.
+        The next write omits this many bytes and fails; 0 for none.
     end_at : int
         Number of changing operations until `Ended` is raised; -1 for never.
     operations : int
@@ -248,11 +250,12 @@ class Disk:
             path = random.choice([each for each in sorted(self.visible) if each.endswith(DAMAGED_SUFFIXES)])
             at = random.randrange(len(self.visible[path].visible) or 1)
         inode = self.visible[path]
+        # Take the first byte that is not zero from there on, wrapping around at the end of the file.
         whole = range(len(inode.visible))
         at = next((each for each in (*whole[at:], *whole[:at]) if inode.visible[each]), -1)
         if at < 0:
             return path  # Nothing has been written to the file yet.
-        flipped = inode.visible[at] ^ 1 << random.randrange(8)
+        flipped = inode.visible[at] ^ (1 << random.randrange(8))
         for content in (inode.visible, inode.durable):
             if at < len(content):
                 content[at] = flipped
@@ -264,7 +267,8 @@ class Disk:
         for inode in self._inodes():
             twins.setdefault(id(inode), inode.copy())
         disk = self._blank()
-        disk.full, disk.read_only = self.full, self.read_only
+        disk.full = self.full
+        disk.read_only = self.read_only
         disk.visible = {path: twins[id(inode)] for path, inode in self.visible.items()}
         disk.durable = {path: twins[id(inode)] for path, inode in self.durable.items()}
         disk._unsynced = [
@@ -309,6 +313,7 @@ class Disk:
             yield from (inode for inode in change.values() if inode is not None)
 
     def _change_names(self, path: str, change: dict[str, Inode | None]) -> None:
+        """Change names in the directory of `path`. That is visible at once, and durable after its next sync."""
         self._unsynced.append((path.rpartition("/")[0], change))
         _apply_names(self.visible, change)
 

@@ -22,7 +22,7 @@ from zraft.storage.wal import Storage
 from zraft.storage.write_queue import DiskNews, Draft, State
 
 Job = Callable[[], None]
-"""Work on snapshots or slots."""
+"""A task of the thread other than a write of the log, such as work on a snapshot or a slot."""
 PREPARE_STEPS: int = 4
 """Steps of preparation, such as for the next segment, after each write."""
 CATCH_UP_SHARE = 0.2
@@ -221,10 +221,12 @@ class DiskThread:
         self._busy = True
 
     def _begin_later(self) -> None:
+        """Begin the next work, and schedule its end after the time of a sync."""
         self._begin()
         self._timeline.after(self._delay_ms, self._finish)
 
     def _finish(self) -> object:
+        """End the current sync unless the disk is stalled, report the results, and begin the next work."""
         if self._ended or self.failure is not None or not self._busy:
             return STALE
         if self._stalled:
@@ -244,6 +246,7 @@ class DiskThread:
             self._timeline.at(self._written_at + SETTLE_MS, self._settle)
 
     def _settle(self) -> object:
+        """Queue the write of the slot that describes the last batch, if no write has come for `SETTLE_MS`."""
         self._settling = False
         if self._ended or self.failure is not None or self._storage.is_settled:
             return STALE

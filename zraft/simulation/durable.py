@@ -102,7 +102,9 @@ class Durable:
 
     def replace(self, image: Image) -> None:
         """Replace the model by what a recovery has found."""
-        self.hard_state, self.base, self._entries = image.hard_state, image.base, list(image.entries)
+        self.hard_state = image.hard_state
+        self.base = image.base
+        self._entries = list(image.entries)
         self._add_vote(image.hard_state)
 
     def replace_damaged(self, image: Image) -> None:
@@ -121,7 +123,8 @@ class Durable:
     def put_back(self, copy: "Durable", *, has_lost: bool) -> None:
         """Become the model of a copy. With `has_lost`, the entries that the copy lacks are recorded as lost."""
         lost = {self.last: None} | {each.id: each for each in self._entries} if has_lost else {}
-        self._lost, self.votes = copy._lost | lost, self.votes | copy.votes
+        self._lost = copy._lost | lost
+        self.votes = self.votes | copy.votes
         self.replace(Image(copy.hard_state, copy.base, copy._entries))
 
     def _add_vote(self, hard_state: HardState) -> None:

@@ -1,4 +1,8 @@
-"""Fault injection: causes the faults of a plan at random times, and counts them."""
+"""Fault injection: causes the faults of a plan at random times, and counts them.
+
+`Nemesis`, named as in Jepsen, causes the faults. `Operator` changes the membership. A *span* is the random duration of
+one fault, from 0.3 to 6 election timeouts.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -36,13 +40,13 @@ CLOG_MS = 5_000.0
 WALL_JUMPS_MS = (1_000, 60_000, 3_600_000, 31_557_600_000, 315_576_000_000)
 """Wall time jumps forwards or back by one of these, from a second to ten years."""
 RECENT_NOTICES = 20
-"""A notice that is sent again is one of so many newest ones."""
+"""A replayed notice is chosen among this many of the newest ones."""
 RESTART_SPANS = 4
-"""Wrong addresses after a restart last so many times as long as other faults: for many elections."""
+"""After a restart, wrong addresses last this many times as long as other faults, which covers many elections."""
 LASTING_SHARE = 0.3
-"""Share of broken scripts that no timer repairs."""
+"""Share of broken hooks that no timer repairs."""
 REPEATED_SHARE = 0.2
-"""Share of the stops and starts of the job that ask for the state that it has."""
+"""Share of the stop and start requests that ask for the state that the job already has."""
 VOTERS_MAX = 7
 OPERATOR = b"operator"
 """The client that asks for comparisons, drains and stops."""
@@ -79,7 +83,7 @@ class Nemesis:
                 self._plan(kind, rate)
 
     def stop(self) -> None:
-        """End all faults, except drains, a stop, some broken scripts and the `LASTING_FAULTS`, and cause no more."""
+        """End all faults, except drains, a stop, some broken hooks and the `LASTING_FAULTS`, and cause no more."""
         self._stopped = True
         for undo in self._undo:
             undo()
@@ -87,6 +91,7 @@ class Nemesis:
         self._context.network.end_faults()
 
     def _plan(self, kind: str, rate: float) -> None:
+        """Schedule the next fault of a kind. `rate` is the mean time between two of them, in milliseconds."""
         # Each kind has its own generator, so the times of the others stay the same if it is removed from the plan.
         delay = self._context.random.of(f"faults/{kind}").expovariate(1 / rate)
         self._context.timeline.after(delay, lambda: self._cause(kind, rate))
@@ -153,6 +158,7 @@ class Nemesis:
         return bool(pairs) and self._undo_later(self._context.network.cut(pairs))
 
     def _hide_from_clients(self) -> bool:
+        """Partition the clients from a majority of the nodes."""
         ids = self._context.ids
         reachable = self._random.sample(ids, (len(ids) - 1) // 2)
         hidden = [id for id in ids if id not in reachable]
@@ -176,11 +182,13 @@ class Nemesis:
         return self._undo_later(undo, RESTART_SPANS)
 
     def _filter_kind(self) -> bool:
+        """Drop all messages of one random kind for a while."""
         links = self._context.network
         links.filtered = frozenset((network.random_message_kind(self._random),))
         return self._undo_later(lambda: setattr(links, "filtered", frozenset()))
 
     def _clog(self) -> bool:
+        """Let a random link hold back its messages for a while."""
         link = self._random_link()
         if link is not None:
             link.clogged_until = self._context.timeline.now + self._random.uniform(0, CLOG_MS)
@@ -232,6 +240,7 @@ class Nemesis:
         return any(ended)
 
     def _end(self, node: SimulatedNode, kind: str) -> bool:
+        """Kill a node or cut its power, depending on the kind of fault."""
         if kind == "kill":
             return node.kill()
         return node.lose_power(self._random.choice(POWER_FAULTS) if kind == "blackout" else kind)
@@ -260,6 +269,7 @@ class Nemesis:
         return True
 
     def _disturb_process(self, kind: str) -> bool:
+        """Cause a fault that needs a running process, on a random node."""
         node = self._random_node()
         process = node.process
         if process is None:
@@ -341,9 +351,10 @@ class Nemesis:
     # -- the service ---------------------------------------------------------------------------------------------------
 
     def _break(self, *choices: set[str]) -> bool:
-        """Let one of these sets of scripts fail on a host."""
+        """Let one of these sets of hooks fail on a host."""
         random = self._service_random
-        broken, scripts = self._context.broken[random.choice(self._context.ids)], random.choice(choices)
+        broken = self._context.broken[random.choice(self._context.ids)]
+        scripts = random.choice(choices)
         broken |= scripts
         return chance(random, LASTING_SHARE) or self._undo_later(lambda: broken.difference_update(scripts), 2, random)
 
@@ -524,4 +535,5 @@ class Operator:
         return change
 
     def _at(self, nodes: list[NodeId]) -> dict[NodeId, Endpoints]:
+        """Return the current endpoints of these nodes."""
         return {node: endpoints_at(self._context.network.followed.get(node, node)) for node in nodes}

@@ -1,7 +1,8 @@
 """Checks a cluster that has several generations, and so no single log (I29 to I31).
 
-The checker does not ask the nodes for their generation. It knows at which term each recovery began, and calls a side
-by that term; the original side is 0.
+Each disaster recovery begins a new generation, which is called a *side* here. The checker does not ask the nodes for
+their generation. It knows at which term each recovery began, and identifies a side by that term; the original side is
+0. A node *stays out* if it refuses to take part in its own side because it has met another one.
 """
 
 from collections.abc import Callable
@@ -23,6 +24,7 @@ class GenerationChecker(InvariantChecker):
     def __init__(self, digest_entries: int, empty_state: Callable[[], Machines]) -> None:
         super().__init__(digest_entries, empty_state)
         self.sides: list[Term] = [0]
+        """The first term of each side."""
         self.served: set[Term] = set()
         """The sides that have had a leader."""
         self.led: set[Observed] = set()
@@ -38,6 +40,7 @@ class GenerationChecker(InvariantChecker):
         return max(side for side in self.sides if side <= term)
 
     def _check_term(self, process: Observed, term: Term, what: object) -> None:
+        """Check that `what`, which is of `term`, belongs to the same side as the node's data directory (I29)."""
         self.checked["I29"] += 1
         own = self.side_of_disk.setdefault(process.durable.disk_id, self.side_of(term))
         if own != self.side_of(term):
@@ -92,7 +95,7 @@ def _stays_out(process: Observed) -> bool:
 
 
 class _Tokens(LeaderScripts):
-    """Checks the fencing tokens. Scripts of two sides may overlap."""
+    """Checks the fencing tokens. The jobs of two sides may overlap."""
 
     def started(self, guard: object, node: NodeId, token: Term, *, lasting: bool) -> None:
         self._checked["I30"] += 1

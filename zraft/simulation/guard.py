@@ -1,12 +1,12 @@
-"""The guard of a simulated process, and the scripts that it runs, in virtual time.
+"""The guard of a simulated process, and the hooks that it runs, in virtual time.
 
 Like the real guard, it takes the orders and sends the reports of `hooks.guard.protocol`, and is independent of its
 node. It continues while the node is paused, and ends the script lease at its deadline by the host's clock. When the
-node has exited, it ends the running script and runs the cleanup script. When nothing of a script is left, it sends a
+node has exited, it ends the running hook and runs the follower hook. When no process of a hook is left, it sends a
 notice to all other nodes; with a power-off hook, it sends signs of life until then. It may miss a deadline by as much
 as the configuration allows. The product's `RunQueue` makes all decisions; this module carries out its actions.
 
-Scripts run for a while and end by themselves, fail, or ignore SIGTERM until they are killed.
+Hooks run for a while and end by themselves, fail, or ignore SIGTERM until they are killed.
 """
 
 from collections.abc import Callable, Container, Iterable, Mapping
@@ -28,9 +28,9 @@ from zraft.wire.scriptlease import NO_SECRET, Notice
 PIPE_MS = 0.2
 """Delay of an order or report."""
 RUN_MS = 300.0
-"""Mean run time of a script; 20 times as long for the `leader` script."""
+"""Mean run time of a hook; 20 times as long for the leader hook."""
 STUBBORN_SHARE = 0.2
-"""Share of scripts that ignore SIGTERM, or leave a descendant that does."""
+"""Share of hooks that ignore SIGTERM, or leave a descendant that does."""
 NOTICE_DELAYS_MS = (0.0, 20.0, 100.0, 500.0)
 """A notice is sent once after each of these delays."""
 ROUNDING_MS = 0.001
@@ -40,8 +40,8 @@ ROUNDING_MS = 0.001
 class SimulatedGuard:
     """The guard of one process; implements `replica.environment.Guard`.
 
-    `predecessor` is the guard of the previous process. Its scripts must have ended before this guard starts its first.
-    `broken` has the events whose scripts fail on this host at the moment.
+    `predecessor` is the guard of the previous process. Its hooks must have ended before this guard starts its first.
+    `broken` has the events whose hooks fail on this host at the moment.
     """
 
     def __init__(
@@ -73,11 +73,11 @@ class SimulatedGuard:
         self._planned_ms: float | None = None
         """The newest time at which the queue has asked for a turn."""
         self._stubborn = False
-        """Whether the running script ignores SIGTERM."""
+        """Whether the running hook ignores SIGTERM."""
         self._ending = ""
-        """Why the running script is being ended; empty if it is not."""
+        """Why the running hook is being ended; empty if it is not."""
         self._started_ms = 0.0
-        """When the running script has started."""
+        """When the running hook has started."""
         self._candidates: tuple[NodeId, ...] = ()
         """Preferred next leaders if the node exits."""
         self._has_given_sign = False
@@ -104,7 +104,7 @@ class SimulatedGuard:
     # -- events --------------------------------------------------------------------------------------------------------
 
     def orphaned(self) -> object:
-        """React to an unexpected exit of the node: end its script, and then run only the cleanup script."""
+        """React to an unexpected exit of the node: end its hook, and then run only the follower hook."""
         if self._killed or self._orphaned:
             return STALE
         self._orphaned = True
@@ -120,7 +120,7 @@ class SimulatedGuard:
         return None
 
     def kill(self) -> None:
-        """Kill the guard. Its keeper then kills the running script at once."""
+        """Kill the guard. Its keeper then kills the running hook at once."""
         self._killed = True
         self._scripts.guard_killed(self)
         self._notify_next_guard()
@@ -141,6 +141,7 @@ class SimulatedGuard:
     # -- orders --------------------------------------------------------------------------------------------------------
 
     def _take(self, order: dict[str, Any]) -> object:
+        """Handle an order that has arrived from the node."""
         if self._killed or self._orphaned:
             return STALE
         queue = self._queue
@@ -162,7 +163,7 @@ class SimulatedGuard:
         return self._turn()
 
     def _turn(self) -> object:
-        """Continue after any event: release the leases that have ended, and start the next script."""
+        """Continue after any event: release the leases that have ended, and start the next hook."""
         if self._killed:
             return STALE
         queue = self._queue
@@ -181,7 +182,7 @@ class SimulatedGuard:
         return None
 
     def _carry_out(self) -> None:
-        """Carry out the actions of the queue. The others are for keepers, and for shortages of the host."""
+        """Carry out the actions of the queue, except those for the keeper and for a host that lacks resources."""
         for action in self._queue.take_actions():
             match action:
                 case Start(order):
@@ -238,7 +239,7 @@ class SimulatedGuard:
                 self._context.network.send(self._node, target, frames)
         return None
 
-    # -- scripts -------------------------------------------------------------------------------------------------------
+    # -- hooks ---------------------------------------------------------------------------------------------------------
 
     def _has_lock(self) -> bool:
         """Return whether all earlier guards have finished. If not, continue when the busy one has."""
@@ -250,8 +251,10 @@ class SimulatedGuard:
         return True
 
     def _run(self, order: RunOrder) -> None:
+        """Start the hook of an order, and tell the checkers and the node."""
         self._checker.started(order)
-        self._ending, self._started_ms = "", self._clock.now_ms()
+        self._ending = ""
+        self._started_ms = self._clock.now_ms()
         self._stubborn = self._random.random() < STUBBORN_SHARE
         if order["event"] == "leader":
             lasting = bool(order["office"] and order["office"]["lasting"])
@@ -260,7 +263,7 @@ class SimulatedGuard:
         self._play(order)
 
     def _play(self, order: RunOrder) -> None:
-        """Plan what a script does after its start."""
+        """Schedule the exit or the timeout of a hook that has just started."""
         runs_ms = self._random.expovariate(1 / RUN_MS) * (
             20 if order["event"] == "leader" and "leader" not in self._broken else 1
         )
@@ -274,7 +277,7 @@ class SimulatedGuard:
         return order["event"] in self._broken or self._fault_happens("hook_fails")
 
     def _exit(self, order: RunOrder) -> object:
-        """Let a script exit by itself. For a service that is a failure, so it ends with the other faults."""
+        """Let a hook exit by itself. For a service that is a fault, so it no longer happens once faults have ended."""
         is_service = order["event"] == "leader" and self._context.plan.leader_mode == Mode.SERVICE
         goes_on = is_service and self._context.healed and "leader" not in self._broken
         if self._queue.active is not order or self._ending or goes_on:
@@ -282,7 +285,7 @@ class SimulatedGuard:
         return self._ended(order, "exit", int(self._fails(order)))
 
     def _end(self, order: RunOrder | None, why: str, grace_ms: int) -> object:
-        """Send SIGTERM to a script if it still runs, and SIGKILL after the grace period."""
+        """Send SIGTERM to a hook if it still runs, and SIGKILL after the grace period."""
         if order is None or self._queue.active is not order or self._ending not in ("", FINISH):
             return STALE
         if self._ending == FINISH:  # The job gets no second signal, so it keeps working.
@@ -316,6 +319,7 @@ class SimulatedGuard:
         return self._queue.active is not None and self._ending == FINISH and not self._killed
 
     def _ended(self, order: RunOrder, why: str, exit_code: int | None) -> object:
+        """Record and report the end of a hook. `exit_code` is None if a signal has ended it."""
         if self._killed or self._queue.active is not order:
             return STALE
         now_ms = self._clock.now_ms()
@@ -333,11 +337,11 @@ class SimulatedGuard:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a script runs, or may still start."""
+        """Whether a hook runs, or may still start."""
         return not self._killed and not (self._queue.closed and self._queue.idle)
 
     def _notify_next_guard(self) -> None:
-        """Let the next guard start its script if this one has finished."""
+        """Let the next guard start its hook if this one has finished."""
         if not self.is_busy:
             waiting = self._when_idle
             self._when_idle = []

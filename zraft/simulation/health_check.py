@@ -8,7 +8,11 @@ from zraft.hooks.running.guard_reports import Ended
 
 
 class SimulatedCheck:
-    """Takes the place of `HealthCheck`. At the end of a run, `fails` gets its ZRAFT_ROLE; a good run calls `passed`."""
+    """Takes the place of `HealthCheck`.
+
+    At the end of each run, `fails` is called with the run's ZRAFT_ROLE, and returns whether the run has failed. If it
+    has not, `passed` is called.
+    """
 
     def __init__(
         self, settings: CheckSettings, random: Random, fails: Callable[[str], bool], passed: Callable[[], None]
@@ -33,12 +37,14 @@ class SimulatedCheck:
         """End and start runs that are due; return whether `result` has changed."""
         self._state.observe(context, now_ms)
         if self._ends_at is not None and now_ms >= self._ends_at:
-            self._ends_at, fails = None, self._fails(self._role)
+            fails = self._fails(self._role)
+            self._ends_at = None
             self._state.reported(Ended(seq=self._seq, exit_code=int(fails), duration_ms=0, reason="exit"))
             if not fails:
                 self._passed()
         if (order := self._state.tick(now_ms)) is not None:
-            self._seq, self._ends_at = order["seq"], now_ms + self._random.uniform(0, self._timeout_ms)
+            self._seq = order["seq"]
+            self._ends_at = now_ms + self._random.uniform(0, self._timeout_ms)
             self._role = order["env"]["ZRAFT_ROLE"]
         before = self.result
         self.result = self._state.result

@@ -34,7 +34,7 @@ class SimulatedHost(msgspec.Struct, frozen=True):
         return self.addressee.warnings()
 
     def why_slow(self) -> str:
-        """Return no slowness: only a real process measures its host."""
+        """Return no reason for slowness, because only a real process measures its host."""
         return ""
 
     def check_result(self) -> CheckResult:

@@ -52,9 +52,9 @@ from zraft.wire.requests import From, Outcome, Queries, Reply
 from zraft.wire.scriptlease import Notice, PeerMessage
 
 DEEP_CHECK_TURNS = 256
-"""The whole log of a node is checked every so many turns of its event loop."""
+"""The whole log of a node is checked every this many turns of its event loop."""
 RESTORE_EVERY = 4
-"""One of so many compared states is also restored from its snapshot."""
+"""One in this many compared states is also restored from its snapshot."""
 ALL_BYTES = 1 << 62
 """No limit for `Log.slice`."""
 
@@ -147,7 +147,7 @@ class InvariantChecker:
     durables : dict
         Every data directory that ever existed, with its clones, by node and disk id.
     scripts : LeaderScripts
-        Checks which leader scripts run.
+        Checks on which nodes the job runs.
     states : StateDigests
         Compares replicated states and snapshots.
     """
@@ -214,6 +214,7 @@ class InvariantChecker:
             raise Violation("I1", f"{ballot.leader} has won term {entry.term} with votes that {others} did not give it")
 
     def _check_truncation(self, process: Observed, first_removed: Index) -> None:
+        """Check that a node removes no entry that its leader counts as replicated there (I9)."""
         self.checked["I9"] += 1
         for other in self._others(process):
             role = other.raft.role
@@ -242,7 +243,7 @@ class InvariantChecker:
             raise Violation("I8", f"{node} found the vote {vote}; it voted for {durable.votes[vote.term]}")
 
     def check_damaged_recovery(self, node: NodeId, durable: Durable, found: Image, acknowledged: EntryId) -> None:
-        """Check that a node found only written entries on a damaged disk, and which one it has acknowledged last."""
+        """Check that a node with a damaged disk found only real entries, and knows which it acknowledged last."""
         self.checked["I17"] += 1
         last = found.entries[-1].id if found.entries else found.base
         if found.hard_state != durable.hard_state or max(last, acknowledged) != durable.last:
@@ -291,7 +292,7 @@ class InvariantChecker:
             raise Violation("I26", f"{process.id} handles {message}, which was sent to {addressee}")
 
     def check_findings(self, process: Observed, inquiry: Inquiry) -> None:
-        """Check that a leader has found no difference. A true one would have been a violation of I4 before."""
+        """Check that a leader's comparison of states has found no difference. A real one would have violated I4."""
         self.checked["I25"] += 1
         unequal = [each for each in inquiry.findings if len({*each.values.values()}) > 1]
         if inquiry.disputed or unequal:
@@ -360,6 +361,7 @@ class InvariantChecker:
                 self._check_completeness(other)
 
     def _check_durable_quorum(self, process: Observed, entries: list[Entry]) -> None:
+        """Check that newly committed entries are durable on a majority of each set of voters (I6)."""
         self.checked["I6"] += 1
         current = process.raft.memberships.current
         # Voters, and the entries that a majority of them must have.
@@ -454,6 +456,7 @@ class InvariantChecker:
             raise Violation("I9", f"{process.id} considers {raft.durable} durable; its disk has {durable.hard_state}")
 
     def _check_leader(self, process: Observed, role: Leader) -> None:
+        """Check that a leader is the only one of its term, only appends, and keeps transfer deadlines."""
         raft = process.raft
         previous = process.notes.previous
         log = raft.log
@@ -487,6 +490,7 @@ class InvariantChecker:
                 self._check_match(process, peer, disk_ids[peer], progress)
 
     def _check_match(self, process: Observed, peer: NodeId, disk_id: str, progress: Progress) -> None:
+        """Check that a follower's match index never falls, and is not ahead of its disk (I9)."""
         self.checked["I9"] += 1
         matches = process.notes.matches
         known = matches.get(peer)
@@ -499,6 +503,7 @@ class InvariantChecker:
             raise Violation("I9", f"the match index of {peer} at {process.id} falls from {known[1]} to {index}")
 
     def _check_completeness(self, process: Observed) -> None:
+        """Check that a leader has all entries that were committed in earlier terms (I3)."""
         self.checked["I3"] += 1
         # Only entries committed in earlier terms count. A delayed vote can elect a leader whose term is already over.
         log = process.raft.log
@@ -615,27 +620,27 @@ class StateDigests:
 
 @dataclass
 class _Run:
-    """A `leader` script that runs, or whose effects last."""
+    """A leader hook that runs, or whose effects last."""
 
     node: NodeId
     token: Term
     lasting: bool
-    """Its effects last after it has ended, until a `follower` or `stop` script has undone them."""
+    """Its effects last after it has ended, until a follower hook or stop hook has undone them."""
     suspended: bool = False
-    """The script's host was suspended during the run. An overlap with it is allowed."""
+    """The hook's host was suspended during the run. An overlap with it is allowed."""
 
 
 class LeaderScripts:
-    """Checks that `leader` scripts never overlap, in true time (I23).
+    """Checks that the job never runs on two nodes at once, in true time (I23).
 
     Attributes
     ----------
     tokens : dict
-        Every fencing token that a script has received, with the guard that started it.
+        Every fencing token that a leader hook has received, with the guard that started it.
     notices : list of Notice
         Every notice that a guard has sent.
     overlaps : int
-        Number of scripts that started while another was running. Counted only if `strict` is False.
+        How often the job started while it ran on another node. Counted only if `strict` is False.
     strict : bool
         Whether an overlap is a violation. It is, while clocks keep to the drift that nodes are told.
     """
@@ -645,16 +650,16 @@ class LeaderScripts:
         self._committed = committed
         self._checked = checked
         self._runs: dict[Any, _Run] = {}
-        """By guard."""
+        """The runs that are in effect, by their guard."""
         self.tokens: dict[Term, object] = {}
         self.notices: list[Notice] = []
         self.overlaps = 0
         self.strict = True
 
     def started(self, guard: object, node: NodeId, token: Term, *, lasting: bool) -> None:
-        """Check the fencing token of a script that starts, and that no other script runs."""
+        """Check the fencing token of a leader hook that starts, and that no other leader hook is in effect."""
         self._checked["I23"] += 1
-        # A failed script may run again under the same lease.
+        # A failed hook may run again under the same lease.
         if self._leaders.get(token) != node or self.tokens.get(token, guard) is not guard:
             leader = self._leaders.get(token)
             raise Violation("I23", f"{node} starts a script with token {token}; the leader of that term was {leader}")
@@ -670,10 +675,11 @@ class LeaderScripts:
         self._runs[guard] = _Run(node, token, lasting)
 
     def in_effect(self) -> list[NodeId]:
-        """Return the nodes whose script runs or has left effects, apart from those that were suspended under it."""
+        """Return the nodes whose leader hook runs or has left effects, except hosts that were suspended meanwhile."""
         return [run.node for run in self._runs.values() if not run.suspended]
 
     def _is_committed(self, token: Term) -> bool:
+        """Return whether an entry of the script lease is committed in the term `token`."""
         for entry in reversed(self._committed):
             if entry.term < token:
                 break
@@ -682,14 +688,14 @@ class LeaderScripts:
         return False
 
     def ended(self, guard: object, event: str) -> None:
-        """Record that a script and all its descendants have ended. `event` is the event for which the script ran."""
+        """Record that a hook and all its descendants have ended. `event` is the event for which the hook ran."""
         run = self._runs.get(guard)
         undone = event in ("follower", "stop")
         if run is not None and (undone if run.lasting else event == "leader"):
             del self._runs[guard]
 
     def guard_killed(self, guard: object) -> None:
-        """Record that a guard was killed. Its scripts end with it."""
+        """Record that a guard was killed. Its hooks end with it."""
         self._runs.pop(guard, None)
 
     def suspended(self, guard: object) -> None:

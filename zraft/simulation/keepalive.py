@@ -11,7 +11,7 @@ from zraft.simulation.session_client import SessionClient
 
 
 class SimulatedKeeper(Renewals):
-    """Keeps the leases of the present process of `client` alive."""
+    """Keeps the leases of the current process of `client` alive. It has nothing to do with a guard's keeper."""
 
     def __init__(self, client: SessionClient) -> None:
         super().__init__()
@@ -19,7 +19,7 @@ class SimulatedKeeper(Renewals):
         self._timer = Timer(client.process, self._turn)
 
     def keep(self, number: int, ttl_s: int, sent_ms: float) -> Lease:
-        """Return a lease that was granted on a request of that time, and keep it alive."""
+        """Return a lease that was granted for a request sent at `sent_ms`, and keep it alive."""
         lease = Lease(self, number, ttl_s, sent_ms)
         self.add(lease)
         self._timer.set(self.wakes_at())
@@ -33,6 +33,7 @@ class SimulatedKeeper(Renewals):
     submit_revoke = revoke
 
     def _turn(self) -> None:
+        """Expire leases, send the renewal that is due, and schedule the next turn."""
         now = self._client.context.now
         self.expire(now)
         if (question := self.due(now)) is not None:

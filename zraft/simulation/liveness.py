@@ -8,8 +8,8 @@ Clean stops that are still waiting for the job must end before anything else (L1
 2. All nodes recover. There must be a leader, every request must end, and all members must become equal (L1, L4).
    A stop of the job must be proved, and a start must end it (L10).
 3. In some runs the leader's disk stalls. Another node must take over (L3).
-4. The leader script must run on a fit node, in some runs also after a minority is cut off (L7).
-5. In some runs a steady fault follows, under which the scripts must come to rest (L9, `rest`).
+4. The job must run on a fit node, in some runs also after a minority is cut off (L7).
+5. In some runs a steady fault follows, under which the hooks must stop restarting (L9, `rest`).
 """
 
 from collections.abc import Callable, Sequence
@@ -49,7 +49,7 @@ STALL_TIMEOUTS = 3
 LATE_TIMEOUTS = 10
 """The duplicate of a request arrives within this time."""
 STEADY_TIMEOUTS = 2
-"""The leader script must stay on a fit node for this time."""
+"""The job must stay on a fit node for this time."""
 
 
 class Requests(Protocol):
@@ -75,9 +75,13 @@ class Liveness:
         plan = self._context.plan
         slowest = plan.election_upper_ms / (1 - plan.clock_drift)
         self._scripts_fail = "hook_fails" in plan.faults or plan.leader_mode == Mode.SERVICE
+        """Whether the job or its hooks may fail in this plan."""
         has_reluctant = 0 in plan.priorities or "hook_fails" in plan.faults or "drain" in plan.faults
         self._has_unfit = not plan.faults.keys().isdisjoint(SERVICE_FAULTS)
-        self._timeout_ms = slowest * (1 + (RELUCTANCE_TIMEOUTS if has_reluctant else self._has_unfit))
+        """Whether nodes may be unfit to run the job in this plan."""
+        # A node that should not lead waits longer before it stands for election. An unfit one adds up to one timeout.
+        extra_timeouts = RELUCTANCE_TIMEOUTS if has_reluctant else self._has_unfit
+        self._timeout_ms = slowest * (1 + extra_timeouts)
         """The longest election timeout, in true time."""
         self._stop_grace_ms = plan.stop_grace_ms / (1 - plan.clock_drift)
 
@@ -128,7 +132,9 @@ class Liveness:
         context.cpu_wait_ms = 0.0
 
     def _expect_slow_commit(self) -> None:
-        context, committed = self._context, len(self._context.committed)
+        """Check that an entry is committed in time, in spite of slow disks or starved processes (L8)."""
+        context = self._context
+        committed = len(self._context.committed)
         self._start(list(context.ids))
         for _ in range(SETTLE_TIMEOUTS):
             for process in self._simulation.leaders():
@@ -179,7 +185,8 @@ class Liveness:
             return
         restore_links = context.network.cut(self._disconnect(rest, majority))
         self._start(majority)
-        committed, within = len(context.committed), PROGRESS_TIMEOUTS * self._timeout_ms + self._round_ms()
+        committed = len(context.committed)
+        within = PROGRESS_TIMEOUTS * self._timeout_ms + self._round_ms()
         self._propose_until(context.now + within)
         # The leader may be one of the other nodes, through the links that it still has.
         if not simulation.run_until(
@@ -194,7 +201,7 @@ class Liveness:
         changes = len(context.checker.leaders) - terms
         # More changes are allowed with different priorities: a leader transfers leadership to a preferred node that it
         # reaches, even if no other node does. It waits longer each time, but the first attempts are frequent. They are
-        # also allowed where scripts or checks fail, or services end by themselves.
+        # also allowed where hooks or checks fail, or services end by themselves.
         if (
             changes > CHANGES_MAX
             and len({*context.plan.priorities}) == 1
@@ -236,7 +243,9 @@ class Liveness:
     # -- 2. all nodes --------------------------------------------------------------------------------------------------
 
     def _check_all(self) -> None:
-        context, timeout = self._context, self._timeout_ms
+        """Start all nodes, and check that a leader is elected, requests end and members become equal (L1, L4)."""
+        context = self._context
+        timeout = self._timeout_ms
         context.checker.checked["L1"] += 1
         context.checker.checked["L4"] += 1
         self._start(list(context.ids))
@@ -252,12 +261,13 @@ class Liveness:
         self._compare_states()
 
     def _round_ms(self) -> float:
-        """Return the time for an election that the faults have lengthened, if the newest term has had no leader."""
+        """Return the additional time for an election, which doubles with each term that has had no leader."""
         newest = max((process.raft.term for process in self._simulation.running()), default=0)
         lost = max(0, newest - max(self._context.checker.leaders, default=0))
         return ((1 << min(lost, ROUND_DOUBLINGS_MAX)) - 1) * self._timeout_ms
 
     def _expect(self, condition: Callable[[], object], id: str, describe: Callable[[], str]) -> None:
+        """Wait for `condition`; raise a violation of the invariant `id` if it does not hold in time."""
         within = SETTLE_TIMEOUTS * self._timeout_ms + self._context.plan.client_timeout_ms * 20
         if not self._simulation.run_until(condition, within):
             raise Violation(id, f"{within:.0f} ms after the last fault: {describe()}")
@@ -338,6 +348,7 @@ class Liveness:
         raise Violation("L10", f"no start is committed: {self._describe()}")
 
     def _can_prove_stop(self) -> bool:
+        """Return whether the last lease holder is a running member, and no member's follower hook is broken."""
         members = [each.id for each in self._members()]
         can_clean_up = all("follower" not in self._context.broken[id] for id in members)
         return can_clean_up and self._context.stops.holder in (None, *members)
@@ -364,13 +375,15 @@ class Liveness:
             raise Violation("L3", f"{leader.id} still leads {within:.0f} ms after its disk has stalled")
         end_stall()
 
-    # -- 4. the leader script ------------------------------------------------------------------------------------------
+    # -- 4. the job ----------------------------------------------------------------------------------------------------
 
     def check_service(self, connected: Sequence[NodeId]) -> None:
-        """Check that the leader script comes to stay on a fit node, if the `connected` nodes have one."""
+        """Check that the job starts and stays on a fit node, if the `connected` nodes include one (L7)."""
         context = self._context
         plan = self._context.plan
-        backoff_ms = retry_delay_ms(RETRY_DOUBLINGS_MAX + 1) + OTHER_BACKOFF_MAX_MS * self._scripts_fail
+        backoff_ms = retry_delay_ms(RETRY_DOUBLINGS_MAX + 1)
+        if self._scripts_fail:
+            backoff_ms += OTHER_BACKOFF_MAX_MS
         within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms / (1 - plan.clock_drift) + self._stop_grace_ms
         until = context.now + within
         terms: list[int] = []
@@ -405,7 +418,7 @@ class Liveness:
         broken = self._context.broken[process.id]
         if not self._context.priority_of(process.id) or "check" in broken:
             return False
-        if process.scripts.serving_term:  # Role scripts are not repeated there, so their failures do not count.
+        if process.scripts.serving_term:  # Other hooks are not retried there, so their failures do not count.
             return True
         # A retry of `leader_changed` needs a leader to follow. With a required check there may never be one.
         return not broken and not (plan.has_check and plan.is_check_required and process.scripts.has_failed_to_follow)

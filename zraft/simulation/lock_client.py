@@ -1,8 +1,11 @@
 """Clients of a simulation that compete for a lock, with the product's code of `zraft.client.locks` and `leases`.
 
-A holder may proclaim values, as the leader of an election does. It may crash, be paused or be cut off, and another
-program may delete its key. The clients note until when a lease was to last, and when they held the lock: until they
-gave it back, or until the product set `lost`. `checkers.leases` compares that with the log.
+A lock holder may *proclaim* values, that is write them to its key, as the leader of an election does. It may crash, be
+paused or be partitioned, and another client may delete its key. The clients record how long each lease was promised to
+last, and when they held the lock: until they released it, or until the product set `lost`. `checkers.leases` compares
+that with the log.
+
+Each client is a generator, its `Program`, which yields requests and sleeps.
 """
 
 from collections.abc import Callable, Generator
@@ -30,16 +33,22 @@ LOCK = b"lock"
 WAIT_TTLS = 2.0
 """The longest wait of a client for the lock, in TTLs."""
 ABSENT_TTLS = 1.5
-"""A holder is paused or cut off for so many times to live at most."""
-STEPS_MAX, STEP_TTLS = 4, 0.5
-"""A holder takes up to so many steps, each of which lasts up to so many times to live."""
-PROCLAIM_SHARE, EVICTION_SHARE, FAULT_SHARE = 0.3, 0.2, 0.15
-"""Probabilities: that a step proclaims a value, that a holder's key is deleted, and of each planned fault per step."""
+"""The longest time for which a lock holder is paused or partitioned, in TTLs."""
+STEPS_MAX = 4
+"""The most steps that a client takes while it holds the lock."""
+STEP_TTLS = 0.5
+"""The longest duration of such a step, in TTLs."""
+PROCLAIM_SHARE = 0.3
+"""The probability that a step proclaims a value."""
+EVICTION_SHARE = 0.2
+"""The probability that another client deletes the key of a lock holder."""
+FAULT_SHARE = 0.15
+"""The probability of each planned fault of a lock holder, per step."""
 
 Step = tuple[Kind, str, bytes] | float
 """A command or query for a machine; or how long to sleep, in milliseconds."""
 Program = Generator[Step, bytes | None, None]
-"""Gets the answer to each step; None if there is none."""
+"""A generator that yields steps, and is sent the answer to each; None if there is no answer."""
 
 
 class Promise(msgspec.Struct, frozen=True):
@@ -58,9 +67,12 @@ class Hold(msgspec.Struct):
     token: int
     from_ms: float
     until_ms: float = inf
-    """When it ended, or when another program began to delete the key: then the next one may be quicker than `lost`."""
+    """When it ended, or when another client began to delete the key.
+
+    After such a deletion, the next client may get the lock before this one has set `lost`.
+    """
     revision: int = 0
-    """The holder was told what became of its key up to this revision, and `lost` was not set."""
+    """The revision up to which the lock holder had watched its key without setting `lost`."""
 
     def end(self, time_ms: float) -> None:
         """End it, unless it has ended before."""
@@ -77,7 +89,7 @@ class SimulatedWaiter(QueueEntry):
 
     @property
     def revision(self) -> int:
-        """Up to which revision the holder was told what became of its key."""
+        """The revision up to which the lock holder has seen the changes of its key."""
         assert self._own is not None, "the waiter holds the lock"
         return self._own.next - 1
 
@@ -170,8 +182,8 @@ class LockClient(SessionClient):
             if granted is None:
                 continue
             lease = self._keeper.keep(number, kv.decode_done(granted).seconds, sent_ms)
-            lease.on_renewal = partial(self._note, lease)
-            self._note(lease)
+            lease.on_renewal = partial(self._record_promise, lease)
+            self._record_promise(lease)
             waiter = SimulatedWaiter(self, self._watcher, lease)
             with suppress(Unavailable):  # The queue entry was lost.
                 yield from self._wait_in_queue(waiter)
@@ -184,7 +196,7 @@ class LockClient(SessionClient):
         if enqueued is None:
             return
         waiter.enqueued(kv.decode_transaction(enqueued))
-        until = self.context.now + self._up_to(WAIT_TTLS, waiter.lease)
+        until = self.context.now + self._draw_duration_ms(WAIT_TTLS, waiter.lease)
         while (found := (yield Kind.READ, kv.MACHINE, kv.encode(waiter.position_query()))) is not None:
             if waiter.has_acquired(kv.decode_found(found), self.context.now):
                 yield from self._hold(waiter)
@@ -196,22 +208,25 @@ class LockClient(SessionClient):
                 yield 0.0 if self._is_woken else until - self.context.now
 
     def _hold(self, waiter: SimulatedWaiter) -> Program:
+        """Hold the lock for a random number of steps, or until it is lost."""
         hold = Hold(waiter.key, waiter.token, self.context.now)
         self.holds.append(hold)
         if chance(self._random, EVICTION_SHARE):
-            self.context.timeline.after(self._up_to(STEP_TTLS, waiter.lease), partial(self._evict, hold, waiter.lease))
+            self.context.timeline.after(
+                self._draw_duration_ms(STEP_TTLS, waiter.lease), partial(self._evict, hold, waiter.lease)
+            )
         for step in range(self._random.randint(0, STEPS_MAX)):
             if chance(self._random, PROCLAIM_SHARE):
                 yield _command(proclaim_transaction(waiter, b"%d" % step))
             self._cause_fault(waiter.lease)
-            yield self._up_to(STEP_TTLS, waiter.lease)
+            yield self._draw_duration_ms(STEP_TTLS, waiter.lease)
             if waiter.lease.lost.is_set() or self.is_finished:
                 break
             hold.revision = waiter.revision
         self._end_hold()
         waiter.end()
 
-    def _note(self, lease: Lease) -> None:
+    def _record_promise(self, lease: Lease) -> None:
         """Note that a lease was renewed, or lost."""
         self.promises.append(Promise(lease.number, lease.confirmed_ms, lease.ttl_s * 1_000.0))
         if lease.lost.is_set():
@@ -221,23 +236,23 @@ class LockClient(SessionClient):
         if self.holds:
             self.holds[-1].end(self.process.ran_until_ms)
 
-    def _up_to(self, ttls: float, lease: Lease) -> float:
-        """Draw a time in milliseconds."""
+    def _draw_duration_ms(self, ttls: float, lease: Lease) -> float:
+        """Draw a duration of up to `ttls` times the TTL of `lease`."""
         return self._random.uniform(0, ttls * lease.ttl_s * 1_000)
 
-    # -- what happens to a holder --------------------------------------------------------------------------------------
+    # -- what happens to a lock holder ---------------------------------------------------------------------------------
 
     def _cause_fault(self, lease: Lease) -> None:
-        """Draw whether the holder crashes, is paused or is cut off, if the plan has such faults."""
+        """Draw whether the lock holder crashes, is paused or is partitioned, if the plan has such faults."""
         if self.context.healed:
             return
         faults = self.context.plan.faults
         if "client_crash" in faults and chance(self._random, FAULT_SHARE):
             self.process.after(0, self._crash)
         elif "pause" in faults and chance(self._random, FAULT_SHARE):
-            self.process.pause(self._up_to(ABSENT_TTLS, lease))
+            self.process.pause(self._draw_duration_ms(ABSENT_TTLS, lease))
         elif "client_side" in faults and chance(self._random, FAULT_SHARE):
-            self.process.cut_off(self._up_to(ABSENT_TTLS, lease))
+            self.process.cut_off(self._draw_duration_ms(ABSENT_TTLS, lease))
 
     def _evict(self, hold: Hold, lease: Lease) -> object:
         """Have the other program change the key, delete it, put it again, and compact all that away."""

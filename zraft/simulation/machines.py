@@ -37,7 +37,7 @@ EMPTY_DIGEST = bytes(8)
 _COMMANDS_MAX = 4
 _BYTES_MAX = 40
 HISTORY_BYTES_MAX = 60_000
-"""So little that the store forgets changes in most simulations."""
+"""The size of the store's history. It is small enough that the store forgets changes in most simulations."""
 Requests = Callable[[Random], list[bytes]]
 """Returns the commands of a batch, or the queries of a request."""
 
@@ -84,6 +84,7 @@ def request_methods(machine: StateMachine) -> tuple[Requests, Requests | None]:
 
 
 def _checked(machine: StateMachine, name: str) -> Requests | None:
+    """Return the machine's method `name`, wrapped so that its result is validated; None if it has no such method."""
     method = getattr(machine, name, None)
     if method is None:
         return None

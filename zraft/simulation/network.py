@@ -158,6 +158,7 @@ class Network:
     def _put(
         self, link: Link, addressee: Name, frames: list[bytes], *, damaged: bool = False, late_ms: float | None = None
     ) -> None:
+        """Schedule the delivery of a message. It keeps its order on the link, unless `late_ms` delays it further."""
         now = self.timeline.now
         due = now + self._delay_min_ms + self._delay(self._delay_rate) * link.slowness
         if late_ms is not None:
@@ -280,14 +281,14 @@ def partition(kind: str, names: Sequence[str], random: Random) -> list[Pair]:
             pairs = between(order[1:middle], order[middle:])
         case "single_link":
             pairs = between(order[:1], order[1:2])
-        case _:
+        case _:  # In a chain or ring, only neighbours stay connected.
             apart = [(a, b) for a, b in permutations(range(count), 2) if abs(a - b) not in distances]
             pairs = [(order[a], order[b]) for a, b in apart]
     return pairs
 
 
 def wrong_addresses(kind: str, names: Sequence[str], random: Random) -> dict[str, str]:
-    """Return for some nodes the other one to which their address leads; there must be two nodes at least."""
+    """Return a mapping from some nodes to the node that their address reaches instead. Needs at least two nodes."""
     order = random.sample(names, len(names) if kind == "rotated_addresses" else 2)
     reached = dict(zip(order, [*order[1:], order[0]], strict=True))
     return {order[0]: order[1]} if kind == "stale_address" else reached

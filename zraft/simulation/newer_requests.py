@@ -12,7 +12,7 @@ from zraft.simulation.timeline import chance
 
 KEYS = [b"w%d" % number for number in range(1, 7)]
 SHARE = 0.3
-"""Share of these among all requests for the store."""
+"""The share of these requests among all requests for the key-value store."""
 
 
 class NewerRequests:
@@ -60,6 +60,7 @@ class NewerRequests:
         return kv.Condition(self._random.choice(KEYS), field, self._random.choice(list(kv.Relation)), max(0, operand))
 
     def _operations(self) -> list[kv.Operation]:
+        """Return one branch of a transaction: up to three writes, and sometimes a delete and a read."""
         written = self._random.sample(KEYS, self._random.randrange(4))
         rest = [key for key in KEYS if key not in written]
         self._tokens += 1

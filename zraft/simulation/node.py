@@ -1,9 +1,9 @@
 """A simulated node: a host with a clock and a disk, and the process that runs on it.
 
 The process runs the production code: `replica.replica.Replica` with everything below it, and the real log on a
-simulated disk. Only the event loop is new; it does the same steps as that of `node.actor`. A process has three actors
-with queues between them: the event loop, the disk thread and the guard. So a disk can stall while the loop continues,
-and a loop can hang while scripts run.
+simulated disk. Only the event loop is the simulator's own; it does the same steps as that of `node.actor`. A process
+has three actors with queues between them: the event loop, the disk thread and the guard. So a disk can stall while the
+loop continues, and a loop can hang while hooks run.
 """
 
 from collections import deque
@@ -67,7 +67,7 @@ SLEEP_MIN_MS = 0.001
 LOG_LINES_KEPT = 30
 NEVER = float("inf")
 SLOW_DISK_WINDOW = 64
-"""Messages in flight if all disks are slow. A tiny window would carry less in each sync than the clients write."""
+"""The limit of messages in flight if all disks are slow. With a tiny limit, the log could not keep up with clients."""
 
 
 def endpoints_at(address: str) -> Endpoints:
@@ -146,6 +146,7 @@ class SimulatedNode:
         self._start()
 
     def _start(self) -> object:
+        """Recover the log and start a process. After a disk error or a crash during recovery, try again later."""
         self._start_planned = False
         if self.process is not None or self.stays_down:
             return STALE
@@ -165,7 +166,9 @@ class SimulatedNode:
             else:
                 raise Violation("I17", f"{self.id} cannot start: {error}") from error
             return None
-        self.process, self.guard, self.damaged_file = process, process.guard, ""
+        self.process = process
+        self.guard = process.guard
+        self.damaged_file = ""
         self.context.checker.running[self.address] = process
         self.context.network.absent.discard(self.address)
         process.replica.turn()
@@ -305,6 +308,7 @@ class SimulatedNode:
         return True
 
     def _end(self, *, cleanly: bool = False) -> None:
+        """End the process, interrupt its disk thread, and let its guard notice that a little later."""
         process = self.process
         self.process = None
         assert process is not None, "only a running process can end"
@@ -315,6 +319,7 @@ class SimulatedNode:
         self.context.timeline.after(EXIT_NOTICED_MS, process.guard.retire if cleanly else process.guard.orphaned)
 
     def _restart(self) -> None:
+        """Schedule a start after a random delay, unless the node stays down."""
         if not self.stays_down:
             self.start_after(log_uniform(self.random, 0.02, 5) * self.context.plan.election_upper_ms)
 
@@ -331,7 +336,7 @@ class SimulatedNode:
 
 
 class Process:
-    """A process of a node, from recovery to its end. Implements `replica.environment.Host`.
+    """A process of a node, from recovery to its end.
 
     Attributes
     ----------
@@ -358,7 +363,7 @@ class Process:
         self.checker = context.checker
         self._addresses = self._configured_addresses()
         self._links: dict[NodeId, str] = {}
-        """Where messages for each node have gone last; for a node that is no member here, where it says that it is."""
+        """The address of each node: the last one used for a member, and the sender's address for any other node."""
         assert node.durable is not None, "a process has a data directory"
         self.durable = node.durable
         self.codec: Codec = Codec(context.cluster_id, node.id, node.boots)
@@ -491,7 +496,7 @@ class Process:
         return Replica(options, stored, environment, self._scheduler)
 
     def _begin_budget(self) -> IsLate:
-        """Return a budget that is spent at a random point, since work takes no virtual time."""
+        """Return a time budget for one turn. It runs out at a random point, since work takes no virtual time."""
 
         def is_late() -> bool:
             is_spent = chance(self._pauses, self.context.plan.pause_share)
@@ -511,7 +516,9 @@ class Process:
         observer = self.context.observer
         timeline = self.context.timeline
         if observer is None or self.address != self.id:
-            return Publisher(CLUSTER, self.id, self.node.boots, self.clock.wall_ms, _unexpected, has_audience=_no)
+            return Publisher(
+                CLUSTER, self.id, self.node.boots, self.clock.wall_ms, _unexpected, has_audience=_no_audience
+            )
         return Publisher(
             CLUSTER,
             self.id,
@@ -522,6 +529,7 @@ class Process:
         )
 
     def _damage_reported(self, line: str) -> None:
+        """Raise `Violation` if recovery reports damage although no bit was flipped."""
         if not self.node.damaged_file:
             raise Violation("I17", line)
 
@@ -557,7 +565,7 @@ class Process:
         self.wake()
 
     def stop(self) -> None:
-        """Start a clean stop: let the job finish, transfer leadership, end scripts, exit."""
+        """Start a clean stop: let the job finish, transfer leadership, end hooks, exit."""
         if self.paused or self.ended or self._stop_by is not None:
             return
         # A second signal ends the wait.
@@ -573,6 +581,7 @@ class Process:
     # -- the event loop ------------------------------------------------------------------------------------------------
 
     def _turn(self) -> object:
+        """Run one turn of the event loop, check the invariants, and schedule the next turn."""
         timeline = self.context.timeline
         if self.ended or self.paused or self._turn_at != timeline.now:
             return STALE
@@ -602,7 +611,7 @@ class Process:
         self._busy_until = timeline.now + self.context.plan.turn_ms * self.slowness * handled
         if self.context.cpu_wait_ms:
             self._busy_until += self._pauses.uniform(0, self.context.cpu_wait_ms)
-        if self._has_paused and not self.context.healed:  # Messages, snapshots and faults then meet unfinished work.
+        if self._has_paused and not self.context.healed:  # So that events can arrive while work is unfinished.
             self._busy_until += self._pauses.expovariate(1 / self.context.plan.pause_ms)
         self._has_paused = False
         if self.awaits_job and not replica.placement.finish_before_shutdown():
@@ -644,6 +653,7 @@ class Process:
         self._check_commit()
 
     def _admit_guest(self, node: NodeId, address: str, message: PeerMessage) -> None:
+        """Remember the address of a sender that is not a member, so that it can be answered."""
         if (
             node not in self.raft.memberships.current.members
             and not isinstance(message, Notice | Presence)
@@ -678,6 +688,7 @@ class Process:
         return received
 
     def _check_stop(self) -> None:
+        """Tell the checker if this node reports that a stop of the job is proved."""
         stop = self.replica.placement.stop_proof.view()
         if stop is not None and stop.awaits in (None, Awaits.COMMIT):
             self.context.stops.called_proved(self.id, self.machines.index)
@@ -812,5 +823,5 @@ def _unexpected(event: Event) -> None:
     raise AssertionError(f"published without an audience: {event}")
 
 
-def _no(kind: str) -> bool:
+def _no_audience(kind: str) -> bool:
     return False

@@ -1,6 +1,6 @@
-"""Makes a simulated cluster tell what it does, with the events that real nodes publish, so that a monitor can show it.
+"""Publishes the events of a simulated cluster, as real nodes do, so that the monitor can show it.
 
-Nothing of this changes a run: a seed behaves the same whether it is watched or not.
+This does not change a run: a seed behaves the same whether it is observed or not.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,7 +23,7 @@ Record = Callable[[int, Event], None]
 
 
 class WatchedProcess(Protocol):
-    """What is seen of a process."""
+    """The part of a process that the observer uses."""
 
     @property
     def paused(self) -> bool:
@@ -38,7 +38,7 @@ class WatchedProcess(Protocol):
 
 
 class WatchedNode(Protocol):
-    """What is seen of a node."""
+    """The part of a node that the observer uses."""
 
     @property
     def process(self) -> WatchedProcess | None:
@@ -46,16 +46,16 @@ class WatchedNode(Protocol):
 
 
 class WatchedTimeline(Timeline):
-    """Virtual time that calls `looks` after each event."""
+    """Virtual time that calls `after_event` after each event."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.looks: Callable[[], None] = lambda: None
+        self.after_event: Callable[[], None] = lambda: None
 
     def step(self) -> None:
-        """Carry out the next event, and look at the cluster."""
+        """Carry out the next event, and call `after_event`."""
         super().step()
-        self.looks()
+        self.after_event()
 
 
 class Observer:
@@ -66,10 +66,10 @@ class Observer:
         self._timeline = timeline
         self._record = record
         self._states: dict[NodeId, str] = {}
-        """Of each process: absent, started or paused."""
+        """The last known state of each node's process: ``ended``, ``started`` or ``paused``."""
         self._count = 0
         self._status_at = 0.0
-        timeline.looks = self._look
+        timeline.after_event = self._poll
 
     def emit(self, event: Event) -> None:
         """Record an event of a node."""
@@ -79,10 +79,16 @@ class Observer:
         """Record that a guarantee was broken."""
         self._add("--", "violation", ViolationEvent(text=violation))
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
+        """Record each process whose state has changed, and publish the statuses if they are due."""
         processes = {name: node.process for name, node in self._nodes.items()}
         for name, process in processes.items():
-            state = "ended" if process is None or process.ended else "paused" if process.paused else "started"
+            if process is None or process.ended:
+                state = "ended"
+            elif process.paused:
+                state = "paused"
+            else:
+                state = "started"
             before = self._states.get(name, "ended")
             if state != before:
                 self._states[name] = state

@@ -108,7 +108,7 @@ SERVICE_FAULTS: Final = {
     "drain": "a member is drained, or its drain ends",
     "job_stop": "the job is stopped, or started again",
 }
-"""Some of these outlast the other faults, so that the leader script must avoid such a node."""
+"""Some of these outlast the other faults, so that the job must avoid such a node."""
 LASTING_FAULTS: Final = {
     "all_disks_slow": "each sync on every node takes up to 2.5 election timeouts",
     "all_starved": "every process waits for the CPU after each turn, for up to half an election timeout",
@@ -142,7 +142,7 @@ HOOK_FAULTS: Final = {
     "hook_fails": "a script ends with an exit code other than 0, or exceeds its time limit",
     "guard_late": "the guard misses a deadline, by as much as the configuration allows",
 }
-"""Rates are probabilities per script run, and per deadline."""
+"""Rates are probabilities per hook run, and per deadline."""
 DISASTER_FAULTS: Final = {
     "recover": "all hosts fail, one or two are recovered, and the others return with their old data",
     "recover_by_mistake": "a node is recovered while the majority goes on",
@@ -158,8 +158,10 @@ JOB_FAULTS: Final = {
 KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS | JOB_FAULTS
 """Every kind of fault, with its description."""
 POWER_FAULTS: Final = ("lose_all", "keep_prefix", "keep_sectors", "torn", "zeros", "names_kept", "keep_all")
-GRACE_MS, LONG_GRACE_MS = 50, 900
-"""The values of `Plan.grace_ms`. Only the long one leaves time for retries of a cleanup."""
+GRACE_MS = 50
+"""The usual value of `Plan.grace_ms`."""
+LONG_GRACE_MS = 900
+"""The other value of `Plan.grace_ms`. Only this one leaves time to retry a cleanup."""
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -172,7 +174,10 @@ class Plan(msgspec.Struct, frozen=True):
     spare: int
     """Further nodes, which can be added."""
     faults: dict[str, float]
-    """Kinds that happen, each with its probability, the capacity of links, or the mean time between two faults."""
+    """The kinds of faults that happen, each with its *rate*.
+
+    Depending on the kind, the rate is a probability, the capacity of a link, or the mean time between two faults.
+    """
     events: int
     """Maximum number of events in the safety phase."""
     safety_ms: float
@@ -200,7 +205,7 @@ class Plan(msgspec.Struct, frozen=True):
     clock_drift: float
     """Maximum difference of a clock's rate from 1, with the fault `clock_rate`."""
     digest_entries: int
-    """The replicated states of nodes are compared every so many entries."""
+    """The replicated states of nodes are compared every this many entries."""
     snapshot_bytes: int
     """Minimum growth of the log before the next snapshot."""
     piece_bytes: int
@@ -213,9 +218,9 @@ class Plan(msgspec.Struct, frozen=True):
     client_timeout_ms: float
     """Time after which a client sends a request again."""
     leader_mode: str | None = "any"
-    """Mode of the `leader` script; a `hooks.programs.Mode`, or None if the configuration gives none."""
+    """Mode of the leader hook; a `hooks.programs.Mode`, or None if the configuration gives none."""
     yield_timeouts: float = 1.0
-    """The leader script is ended after so many election timeouts without a quorum."""
+    """The job is ended after this many election timeouts without a quorum."""
     machine: str = ""
     """``pkg.mod:Class`` of a user's state machine to test; empty for none."""
     pause_share: float = 0.0
@@ -228,7 +233,7 @@ class Plan(msgspec.Struct, frozen=True):
     Otherwise each node lists the first voters.
     """
     grace_ms: int = GRACE_MS
-    """Time between SIGTERM and SIGKILL for a script."""
+    """Time between SIGTERM and SIGKILL for a hook."""
     is_check_required: bool = False
     check_timeouts: float = 1.0
     """The interval and the time limit of the health check, in election timeouts."""
@@ -337,7 +342,8 @@ def _faults(seeded: SeededRandom, allowed: list[str], upper_ms: float) -> dict[s
         random = seeded.of(f"plan/{kind}")
         drawn = chance(random, 0.15 if kind in LASTING_FAULTS else 0.5)  # Little else happens in a slow cluster.
         if kind in MESSAGE_FAULTS:
-            rate = log_uniform(random, 0.001, 0.2 if kind == "loss" else 0.3 if kind == "duplicate" else 0.05)
+            rate_max = {"loss": 0.2, "duplicate": 0.3}.get(kind, 0.05)
+            rate = log_uniform(random, 0.001, rate_max)
         elif kind in CAPACITY_FAULTS:
             rate = float(int(log_uniform(random, 2, 2_000)))
         elif kind in HOOK_FAULTS:
@@ -399,7 +405,7 @@ class Recipe(msgspec.Struct, frozen=True):
 KILL_MARGIN_MS = 20
 """The guard may be late by so much."""
 CLEANUP_MS = 500
-"""Timeout of the `follower` script, which cleans up after the `leader` script, and of `leader_changed`."""
+"""Timeout of the follower hook, which cleans up after the leader hook, and of `leader_changed`."""
 
 
 def check_settings(node: NodeId, plan: Plan) -> CheckSettings:
@@ -421,7 +427,7 @@ def check_settings(node: NodeId, plan: Plan) -> CheckSettings:
 
 
 def hook_settings(node: NodeId, plan: Plan) -> HookSettings:
-    """Return the script settings of a node. Its bound on clock drift is that of the plan."""
+    """Return the hook settings of a node. Its bound on clock drift is that of the plan."""
     leader = Program(("/leader",), mode=Mode(plan.leader_mode or Mode.ANY), is_mode_given=plan.leader_mode is not None)
     others = ("follower", "leader_changed") if "role_script_fails" in plan.faults else ("follower",)
     return HookSettings(

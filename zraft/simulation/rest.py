@@ -1,4 +1,8 @@
-"""The rest phase: under one steady fault, scripts must stop starting if another node can serve (L9)."""
+"""The last step of the liveness phase: checks that the cluster comes to rest under one permanent fault (L9).
+
+One node gets a fault that does not end, while another could run the job. Hooks may then start a few more times, but the
+job must not keep moving or restarting.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -9,15 +13,17 @@ from zraft.simulation.cluster import Simulation
 from zraft.simulation.node import Process
 from zraft.simulation.violation import Violation
 
-WATCHED_TIMEOUTS, WATCHED_MS = 30, 10_000
-"""A steady fault lasts for the sum of these."""
+WATCHED_TIMEOUTS = 30
+"""How long the cluster is watched under the fault, in election timeouts."""
+WATCHED_MS = 10_000
+"""A fixed time that is added to `WATCHED_TIMEOUTS`."""
 STARTS_MAX = 3
-"""How often a script may start meanwhile: to move away, for one try of the faulty node, and after it."""
+"""How often a hook may start in that time: when the job moves away, tries the faulty node again, and leaves it."""
 WRITE_EVERY_TIMEOUTS = 3
 
 
 class Rest:
-    """Causes a steady fault. `fit` are two or more voters that could serve, and one of them does."""
+    """Causes a permanent fault. `fit` are two or more voters that could run the job, and one of them runs it."""
 
     def __init__(self, simulation: Simulation, fit: list[Process]) -> None:
         self._simulation = simulation
@@ -28,11 +34,14 @@ class Rest:
     def checks(self) -> list[Callable[[], None]]:
         """Return the checks that the plan allows."""
         plan = self._context.plan
-        repeats = plan.has_check and plan.is_check_required and "role_script_fails" in plan.faults
-        return [self.check_failing_script, self.check_slow_disk, *[self.check_role_script] * repeats]
+        can_fail_check = plan.has_check and plan.is_check_required and "role_script_fails" in plan.faults
+        checks: list[Callable[[], None]] = [self.check_failing_script, self.check_slow_disk]
+        if can_fail_check:
+            checks.append(self.check_role_script)
+        return checks
 
     def check_failing_script(self) -> None:
-        """Let the `leader` script always fail on the preferred node."""
+        """Let the leader hook always fail on the preferred node."""
         victim = self._preferred
         self._context.broken[victim.id].add("leader")
         for leader in self._simulation.leaders():
@@ -42,14 +51,15 @@ class Rest:
             self._watch(victim, "leader", "its leader script always fails")
 
     def check_slow_disk(self) -> None:
-        """Let the disk of the preferred node stay slower than a leader's may be."""
+        """Keep the disk of the preferred node slower than the limit at which a leader steps down."""
         self._preferred.disk_thread.steady_delay_ms = 1.2 * self._context.plan.disk_stall_ms
         self._watch(self._preferred, "leader", "its disk stays slow")
 
     def check_role_script(self) -> None:
         """Let each run of `leader_changed` on a standby make its check fail for a while."""
         victim = next(each for each in self._fit if not each.scripts.serving_term)
-        plan, broken = self._context.plan, self._context.broken[victim.id]
+        plan = self._context.plan
+        broken = self._context.broken[victim.id]
 
         def fail_for_a_while(event: str) -> None:
             if event == "leader_changed":
@@ -70,6 +80,7 @@ class Rest:
         return any(each.scripts.serving_term for each in self._fit if each is not victim)
 
     def _watch(self, victim: Process, event: str, fault: str) -> None:
+        """Let time pass with occasional writes, and raise `Violation` if the hook for `event` starts too often."""
         context = self._context
         watched = self._fit if event == "leader" else [victim]
         before = _starts(watched, event)

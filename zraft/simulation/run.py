@@ -4,8 +4,10 @@ In the safety phase faults happen. No invariant may be violated, but the cluster
 phase the faults have ended, and the cluster must make progress in time. Then the checkers compare what clients were
 told with the log.
 
-A user's machine has its `Trial` first. If the cluster fails after that, a second one looks for the cause
-in its commands.
+Some kinds of faults need a cluster of their own, which runs after the main one.
+
+A user's state machine is first tested alone, in a `Trial`. If the cluster fails after that, a second trial looks for
+the cause in the commands that the cluster has applied.
 """
 
 import os
@@ -37,7 +39,7 @@ from zraft.simulation.power_off.faults import HolderNemesis
 from zraft.simulation.violation import INVARIANTS, Violation
 
 SESSION_CLIENTS_EVERY = 2
-"""There is one client with the code of the product, and another one for so many of the simulator's own clients."""
+"""One client runs the product's code, and one more for every this many of the simulator's own clients."""
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -98,6 +100,7 @@ def run(plan: Plan, record: Record | None = None) -> Report:
 
 
 def _run_cluster(simulation: Simulation) -> Report:
+    """Run the main cluster, its checkers, and the further clusters that the plan asks for."""
     context = simulation.context
     plan = context.plan
     count = 1 + plan.clients // SESSION_CLIENTS_EVERY
@@ -122,12 +125,15 @@ def _run_cluster(simulation: Simulation) -> Report:
         if "power_off" in plan.faults and plan.leader_mode == Mode.ONESHOT and not plan.machine:
             _run_beside(simulation, _FurtherCluster(PowerOffCluster(plan), HolderNemesis))
     except Violation as error:
-        violation, broken = str(error), error.id
+        violation = str(error)
+        broken = error.id
     except Broken as error:
         violation = str(error)
         broken = "core"
     except Exception as error:  # noqa: BLE001 - an exception in the simulated code is a finding
-        violation, broken, where = f"{type(error).__name__}: {error}", type(error).__name__, _place(error)
+        violation = f"{type(error).__name__}: {error}"
+        broken = type(error).__name__
+        where = _place(error)
     if context.observer is not None and violation:
         context.observer.broken(violation)
     return Report(
@@ -192,6 +198,7 @@ def _run_beside(simulation: Simulation, other: Disasters | JobTrial | CommandTri
 
 
 def _judge(simulation: Simulation, workload: Workload) -> Judgement:
+    """Check the history of the clients against the log and the final states (C1 to C3)."""
     context = simulation.context
     states: dict[NodeId, dict[str, StateMachine]] = {
         process.id: process.state_machines

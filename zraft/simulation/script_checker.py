@@ -1,7 +1,7 @@
-"""Checks the scripts of one process (I32 to I34).
+"""Checks the hooks of one process (I32 to I34).
 
-It knows the plan, the committed log and how scripts have ended. It uses neither `wire.fitness` nor `GuardLeases`, so
-that it does not share their mistakes. `invariants.LeaderScripts` compares the scripts of different processes.
+It knows the plan, the committed log and how hooks have ended. It uses neither `wire.fitness` nor `GuardLeases`, so
+that it does not share their mistakes. `invariants.LeaderScripts` compares the hooks of different processes.
 """
 
 from collections import Counter
@@ -16,20 +16,20 @@ from zraft.wire.scriptlease import Drain, read_entry
 
 
 class ScriptChecker:
-    """Follows the scripts of one process. `applied` returns its applied index. Times are by the host's clock."""
+    """Follows the hooks of one process. `applied` returns its applied index. Times are by the host's clock."""
 
     def __init__(self, context: Context, node: NodeId, applied: Callable[[], Index]) -> None:
         self._context = context
         self._node = node
         self._applied = applied
         self.serving_term: Term = 0
-        """The term of the `leader` script that runs, or has succeeded and is not undone; 0 if there is none."""
+        """The term of the leader hook that runs, or has succeeded and is not undone; 0 if there is none."""
         self.has_failed_to_follow = False
-        """Whether a `leader_changed` script has not succeeded, and no later one has, nor has `leader` started."""
+        """Whether the last `leader_changed` hook has failed, and the leader hook has not started since."""
         self.starts: Counter[str] = Counter()
-        """How often the script of each event has started."""
+        """How often the hook of each event has started."""
         self.on_end: Callable[[str], None] = lambda event: None
-        """Called with the event of each script that ends."""
+        """Called with the event of each hook that ends."""
         self._has_passed = False
         self._leader_runs = False
         self._release_from = -inf
@@ -40,7 +40,7 @@ class ScriptChecker:
         self._has_passed = True
 
     def leader_ordered(self) -> None:
-        """Check that the node may start the `leader` script. A drain counts once the node has applied it."""
+        """Check that the node may start the leader hook. A drain counts once the node has applied it."""
         context = self._context
         node = self._node
         context.checker.checked["I32"] += 1
@@ -52,7 +52,7 @@ class ScriptChecker:
             raise Violation("I32", f"the check of {node} has not passed since its start")
 
     def started(self, order: RunOrder) -> None:
-        """Check which leader a script is told."""
+        """Record the start of a hook, and check that the leader in its environment may lead (I33)."""
         if leader := order["env"].get("ZRAFT_LEADER"):
             self._context.checker.checked["I33"] += 1
             if not self._context.priority_of(leader):
@@ -62,14 +62,14 @@ class ScriptChecker:
         if self._leader_runs:
             self.serving_term = int(order["env"]["ZRAFT_TERM"])
             self.has_failed_to_follow = False
-            # A clone reports under the name of the holder, and knows nothing of the holder's cleanup.
+            # A clone reports under the name of the lease holder, and knows nothing of that node's cleanup.
             needs_cleanup = bool(order.get("afterwards")) and "clone" not in self._context.plan.faults
             self._context.stops.leader_started(self._node, needs_cleanup=needs_cleanup)
         elif order["event"] == "follower":
             self.serving_term = 0
 
     def ended(self, event: str, exit_code: int | None, now_ms: float) -> None:
-        """Record the end of a script; `exit_code` is None if it was killed."""
+        """Record the end of a hook; `exit_code` is None if it was killed."""
         plan = self._context.plan
         self._leader_runs = False
         self.on_end(event)

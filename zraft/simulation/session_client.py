@@ -1,8 +1,8 @@
 """A client of a simulation that runs the client's own protocol code, `zraft.client.transport.session`.
 
 The clients of `clients` are written for the simulator alone: they do more than a real client would, such as several
-requests at once in one session. This one shows that the product's client keeps its word: ``Unavailable`` means that
-nothing happened, and no command is applied twice, also when connections break, sessions expire and answers are lost.
+requests at once in one session. This one shows that the product's client keeps its promises: ``Unavailable`` means
+that nothing happened, and no command is applied twice, even if connections break, sessions expire or answers are lost.
 """
 
 import itertools
@@ -26,9 +26,9 @@ from zraft.wire.requests import Batch, From, Reply
 
 Requests = tuple[Kind, tuple[str, list[bytes]]]
 TIMEOUTS = (0.1, 30.0)
-"""Shortest and longest time limit of a call, in timeouts of an attempt."""
+"""The range of a call's timeout, as multiples of the timeout of one attempt."""
 PATIENT_TIMEOUTS = (1.0, 30.0)
-"""The same for a call whose answer a program needs."""
+"""That range for calls through `SessionClient.request`, whose caller needs the answer."""
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
 
 
@@ -86,10 +86,10 @@ class SessionClient:
         self._asked: dict[int, NodeId] = {}
         """The node of each attempt."""
         self._place = (0, 0)
-        """Term and index at which the answer was given that is processed now."""
+        """The term and index of the node's last applied entry, for the reply that is being handled."""
         self.process = ClientProcess(self.context)
         self.process.attach(self.name, self._receive)
-        self._timer = Timer(self.process, self._look)
+        self._timer = Timer(self.process, self._on_timer)
 
     @property
     def _now_s(self) -> float:
@@ -148,7 +148,7 @@ class SessionClient:
         return call
 
     def _ended(self, call: Any) -> None:
-        """Record how a call has ended, in the words of the client's documentation."""
+        """Record in the history how a call has ended, as the client's documentation defines its errors."""
         del self._calls[call]
         error = call.exception()
         was_answered = error is None or (isinstance(error, InvalidRequest) and call.answer)
@@ -178,13 +178,13 @@ class SessionClient:
         """Send what is due, and sleep until something happens."""
         now = self._now_s
         for request in self._session.due(now):
-            self._label(request)
+            self._record_positions(request)
             if not self._attempt(request, now):
                 request.wait_for_connection(now)
         self._sleep()
 
-    def _label(self, request: PendingRequest) -> None:
-        """Tell the operations of a new request their place in it."""
+    def _record_positions(self, request: PendingRequest) -> None:
+        """Record in the operations of a new request their position, session and sequence number."""
         if request.attempts or request.unresolved:
             return
         batch = None if request.batch is None else _decode_batch(request.batch)
@@ -192,9 +192,11 @@ class SessionClient:
             assert isinstance(call, RecordedCall), "the session has only calls of this client"
             call.operation.position = position
             if batch is not None:
-                call.operation.session, call.operation.sequence = batch.session, batch.sequence
+                call.operation.session = batch.session
+                call.operation.sequence = batch.sequence
 
     def _attempt(self, request: PendingRequest, now: float) -> bool:
+        """Send a request to the first node that can be reached; return whether there was one."""
         id = next(self._ids)
         frames = self._codec.encode(msgspec.structs.replace(request.message, id=id), request.batch)
         for node in self._session.order(request, now):
@@ -206,6 +208,7 @@ class SessionClient:
         return False
 
     def _sleep(self) -> None:
+        """Set the timer for the session's next deadline."""
         at = self._session.wakes_at()
         if at is None:
             self._timer.set(None)
@@ -216,7 +219,8 @@ class SessionClient:
         due = min(at * 1_000, soon) if awaited else at * 1_000
         self._timer.set(max(due, self.context.now + 0.001))
 
-    def _look(self) -> None:
+    def _on_timer(self) -> None:
+        """Detect broken connections, expire calls, and send what is due."""
         for node in sorted(self._session.awaited_nodes()):
             if node in self.context.network.absent or self.context.fault_happens("client_disconnected", self._random):
                 self._session.disconnected(node, self._now_s)

@@ -1,4 +1,8 @@
-"""Checks what ``zraft job stop`` promises, against what really runs (I35)."""
+"""Checks what ``zraft job stop`` promises, against what really runs (I35).
+
+A stop is *proved* once a leader knows that the job runs nowhere. The command then reports success. From that moment
+until the next start, no leader hook may run, and the last lease holder must have cleaned up.
+"""
 
 from zraft.raft.types import EntryKind, Index, NodeId
 from zraft.simulation.invariants import InvariantChecker
@@ -13,13 +17,14 @@ class StopChecker:
     def __init__(self, checker: InvariantChecker) -> None:
         self._checker = checker
         self._read: Index = 0
+        """The index of the last committed entry that was read."""
         self._stopped_at: Index = 0
-        """The index of the stop that stands; 0 if there is none."""
+        """The index of the stop that is in effect; 0 if there is none."""
         self._is_promised = False
         self.holder: NodeId | None = None
         """The node of the last lease before the stop."""
         self.uncleaned: set[NodeId] = set()
-        """The nodes with a `follower` script that has not succeeded since their last `leader` script has started."""
+        """The nodes with a follower hook that has not succeeded since their last leader hook has started."""
 
     def is_stopped(self) -> bool:
         """Return whether a stop is committed, and no start after it."""
@@ -27,11 +32,11 @@ class StopChecker:
         return self._stopped_at > 0
 
     def is_promised(self) -> bool:
-        """Return whether the command may have reported success for the stop that stands."""
+        """Return whether the command may have reported success for the stop that is in effect."""
         return self.is_stopped() and self._is_promised
 
     def called_proved(self, node: NodeId, applied: Index) -> None:
-        """Check a node's word that its stop is proved. The command does not believe a node that lags behind."""
+        """Check a node's claim that the stop is proved. Like the command, ignore a node that has not applied it."""
         if not self.is_stopped() or applied < self._stopped_at or self._is_promised:
             return
         self._is_promised = True
@@ -42,7 +47,7 @@ class StopChecker:
             raise Violation("I35", f"{node} calls the stop proved before a cleanup has succeeded on {self.holder}")
 
     def leader_started(self, node: NodeId, *, needs_cleanup: bool) -> None:
-        """Check that a `leader` script may start."""
+        """Check that a leader hook may start."""
         if self.is_promised():
             raise Violation("I35", f"{node} starts a script after the proof of the stop at {self._stopped_at}")
         if needs_cleanup:

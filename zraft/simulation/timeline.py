@@ -15,7 +15,7 @@ Action = Callable[[], object]
 """What an event does. It returns `STALE` if it has become obsolete and did nothing."""
 STALE: Final = "stale"
 SAMPLE_EVENTS: Final = 1_000
-"""The trace is sampled every so many events, to show where two runs begin to differ."""
+"""The trace is sampled every this many events, to show where two runs begin to differ."""
 _stamp = Struct("<dQ").pack
 
 
@@ -106,7 +106,8 @@ class HostClock:
 
     def run_at(self, rate: float) -> None:
         """Change the rate from now on."""
-        self._shown, self._since = self.now_ms(), self._timeline.now
+        self._shown = self.now_ms()
+        self._since = self._timeline.now
         self.rate = rate
 
 

@@ -1,7 +1,7 @@
 """Clients of a simulation that watch the key-value store, with the product's code of `zraft.client.watches`.
 
-Such a client has one watch for the whole simulation, and others that begin and end, so that they overlap in keys and
-are at different revisions. `checkers.watches` compares what each has shown with the log.
+Such a client has one *lasting* watch for the whole simulation, and *passing* watches that begin and end. So its watches
+overlap in keys and are at different revisions. `checkers.watches` compares what each has shown with the log.
 """
 
 from functools import partial
@@ -27,14 +27,16 @@ PASSING = (
     (b"w3", b"w3\0"),
     (b"w4", b""),
 )
-"""Those of its other watches: within these, next to them, and across their ends."""
+"""The key ranges of passing watches. They lie within the lasting ranges, next to them, and across their ends."""
 PASSING_MAX = 3
-"""How many of those it has at a time."""
+"""The most passing watches that a client has at a time."""
 CHANGE_TIMEOUTS = 5
-"""Mean time until it begins or ends one, in election timeouts."""
+"""The mean time until a client begins or ends a passing watch, in election timeouts."""
 FIRST_REVISION = 2
-EARLIER_MAX, LATER_MAX = 30, 3
-"""By how many revisions a new watch may begin before the lasting one, and after it."""
+EARLIER_MAX = 30
+"""How many revisions before the position of the lasting watch a new watch may begin."""
+LATER_MAX = 3
+"""How many revisions after that position it may begin."""
 
 
 class Seen(msgspec.Struct):
@@ -77,6 +79,7 @@ class WatchClient:
         return any(watch.next <= revision for watch in (self._lasting, *self._passing) if not watch.is_closed)
 
     def _change(self) -> None:
+        """End a passing watch or begin one, and schedule the next change."""
         if len(self._passing) > self._random.randrange(PASSING_MAX):
             self._passing.pop(self._random.randrange(len(self._passing))).close()
         else:

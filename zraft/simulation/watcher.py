@@ -1,6 +1,8 @@
 """Runs the watches of a simulated client.
 
 It drives the product's `WatchQueries` in virtual time, as `zraft.client.watching.watcher.Watcher` does.
+
+All watches of a process share one long-running query to one node, which is replaced when the watches change.
 """
 
 from zraft.client.calls.operations import Program
@@ -27,10 +29,10 @@ class SimulatedWatcher:
         self._queries = WatchQueries(self)
         self._watches: dict[Watch, None] = {}
         self._node = self._random.choice(context.ids)
-        self._left_at = 0
-        """The number of the last query to the node before. Replies up to it belong to a connection that is closed."""
-        self._bell = Timer(process, self._ask)
-        self._silence = Timer(process, self._leave)
+        self._last_closed_query = 0
+        """The number of the last query to the previous node. Replies up to it belong to a closed connection."""
+        self._ask_timer = Timer(process, self._ask)
+        self._silence_timer = Timer(process, self._switch_node)
         process.attach(self._name, self._receive)
 
     def watch(self, start: bytes, end: bytes, first: int, *, previous: bool) -> Watch:
@@ -45,13 +47,13 @@ class SimulatedWatcher:
         self._watches.pop(watch, None)
 
     def wake(self) -> None:
-        """Form the query again."""
+        """Rebuild the query and send it, because the watches have changed."""
         self._queries.is_outdated = True
         self.ask_again()
 
     def ask_again(self) -> None:
         """Send the query again."""
-        self._bell.set(self._context.now + SETTLE_MS)
+        self._ask_timer.set(self._context.now + SETTLE_MS)
 
     def catch_up(self, watch: Watch) -> Program[int]:
         """Ask again, and return how far a watch has come so far: no call can wait in virtual time."""
@@ -60,6 +62,7 @@ class SimulatedWatcher:
         return watch.next - 1
 
     def _ask(self) -> object:
+        """Send a query for the current watches, unless the pending one must not be replaced yet."""
         queries = self._queries
         if not queries.may_be_replaced:
             return STALE
@@ -68,34 +71,35 @@ class SimulatedWatcher:
             queries.regroup([*self._watches])
         if (request := queries.ask()) is None:
             return STALE
-        self._bell.set(None)
+        self._ask_timer.set(None)
         self._send(request)
         return None
 
     def _send(self, request: Queries) -> None:
         if self._context.network.send(self._name, self._node, self._codec.encode(request)):
-            self._silence.set(self._context.now + SILENCE_S * 1_000)
+            self._silence_timer.set(self._context.now + SILENCE_S * 1_000)
         else:
-            self._leave()
+            self._switch_node()
 
-    def _leave(self) -> None:
-        """Ask any node after a while."""
+    def _switch_node(self) -> None:
+        """Drop the connection, and ask a random node after a delay."""
         self._queries.disconnected()
-        self._node, self._left_at = self._random.choice(self._context.ids), self._queries.number
-        self._silence.set(None)
-        self._bell.set(self._context.now + self._context.plan.client_timeout_ms)
+        self._node = self._random.choice(self._context.ids)
+        self._last_closed_query = self._queries.number
+        self._silence_timer.set(None)
+        self._ask_timer.set(self._context.now + self._context.plan.client_timeout_ms)
 
     def _receive(self, frames: list[bytes]) -> None:
         try:
             reply: Reply = self._codec.decode(frames, REPLY_KINDS).message
-            if reply.id <= self._left_at:
+            if reply.id <= self._last_closed_query:
                 return
             rest = self._queries.received(reply)
         except (Unavailable, ProtocolError):
-            self._leave()
+            self._switch_node()
             return
         if rest is not None:
             self._send(rest)
         elif not self._queries.is_waiting:
-            self._silence.set(None)
+            self._silence_timer.set(None)
             self._ask()

@@ -6,7 +6,7 @@ There are five. Each uses other information, and none shares code with the parts
 - `linearizability` uses only the operations on one key (C2).
 - `tokens` uses only the final state of the nodes (C3).
 - `watches` compares what clients have seen with all changes (C4).
-- `leases` compares the ends of leases, and the holders of a lock, with what clients were promised (I14, C5).
+- `leases` compares the ends of leases, and the lock holders, with what clients were promised (I14, C5).
 """
 
 from collections.abc import Mapping, Sequence

@@ -45,7 +45,7 @@ def check_expiries(
 
 
 def _expired(entry: Entry) -> list[int]:
-    """Return the leases that an entry of the cluster itself ends."""
+    """Return the leases that an entry revokes because they have expired. Such an entry has no client session."""
     if entry.kind != EntryKind.COMMAND:
         return []
     batch = _decode_batch(entry.data)
@@ -94,7 +94,7 @@ def check_holders(holds: Iterable[Hold]) -> int:
 
 
 def check_removals(holds: Iterable[Hold], changes: Mapping[int, list[kv.Change]]) -> None:
-    """Check that no holder went on after it was told of a revision in which its key had gone."""
+    """Check that no lock holder kept the lock after its watch had passed the revision that deleted its key."""
     for hold in holds:
         for revision in range(hold.token, hold.revision + 1):
             if any(change.removed and change.entry.key == hold.key for change in changes.get(revision, ())):

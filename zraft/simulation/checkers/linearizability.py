@@ -107,10 +107,10 @@ def _until(calls: Sequence[Call], time: int) -> list[Call]:
 # -- search ------------------------------------------------------------------------------------------------------------
 
 Mark = tuple[int, int, int, State]
-"""The operations done so far, and the state after them.
+"""The operations done so far, and the state after them: ``(first, ahead, open, state)``.
 
-The first number counts the operations with a return that are done without a gap. The second has a bit for each
-operation from there on. The third has a bit for each operation that did not return.
+Of the operations that returned, all with a number below `first` are done, and the bit set `ahead` says which are done
+from `first` on. The bit set `open` says which of the operations that never returned are done.
 """
 
 
@@ -130,8 +130,8 @@ class _Point:
     def has(self, number: int) -> bool:
         """Return whether an operation is done."""
         if number < 0:
-            return bool(self.open >> ~number & 1)
-        return number < self.first or bool(self.ahead >> number - self.first & 1)
+            return bool((self.open >> ~number) & 1)
+        return number < self.first or bool((self.ahead >> (number - self.first)) & 1)
 
 
 class _Search:
@@ -175,7 +175,7 @@ class _Search:
             ahead = here.ahead
             open_ = here.open
             if number >= 0:
-                ahead |= 1 << number - first
+                ahead |= 1 << (number - first)
                 while ahead & 1:
                     first = first + 1
                     ahead = ahead >> 1
@@ -250,6 +250,7 @@ def _has_model(operation: Operation) -> bool:
 
 
 def _is_relevant(operation: Operation) -> bool:
+    """Return whether an operation may have changed the state, or its answer says something about the state."""
     if operation.is_ok:
         # An invalid command has no effect, and its answer says nothing about the state.
         return operation.kind in (Kind.READ, Kind.WRITE) and operation.answer[0] == Answer.DONE
@@ -286,6 +287,7 @@ def _written_by(operation: Operation) -> list[tuple[int, bytes]]:
 
 
 def _revision_in(operation: Operation) -> tuple[int | None, bytes | None]:
+    """Return the revision and the value that an operation has read or written; None for what is unknown."""
     if operation.kind is not Kind.WRITE:
         entry = kv.decode_entry(operation.answer[1:])
         return (None, None) if entry is None else (entry.mod_revision, entry.value)
@@ -306,6 +308,7 @@ def _kv_key(operation: Operation) -> bytes:
 
 
 def _kv_step(operation: Operation, revisions: dict[int, bytes]) -> Step:
+    """Return the effect of an operation on one key of the store. `revisions` has the value of each revision."""
     answer = _answer(operation)
     if operation.kind is Kind.READ:
         assert answer is not None, "a read without an answer is not relevant"
@@ -366,6 +369,7 @@ def _list_key(operation: Operation) -> bytes:
 
 
 def _list_step(operation: Operation, revisions: dict[int, bytes]) -> Step:
+    """Return the effect of an operation on one append-only list."""
     answer = _answer(operation)
     end = None if answer is None else decode_end(answer)
     seen: State | None = None

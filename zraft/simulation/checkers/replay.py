@@ -40,8 +40,9 @@ Place = tuple[int, int]
 """Where an operation took effect: an index of the log, and a position in that entry."""
 _READS = (Kind.READ, Kind.STALE)
 ELSEWHERE = (kv.LEASE_TIMES, kv.CHANGES)
-"""Queries that no state machine answers."""
+"""The targets of queries that no state machine answers. `leases` and `watches` check those."""
 _UNKNOWN = [bytes([Answer.INVALID]) + text.encode() for text in (kv.UNKNOWN_COMMAND, kv.UNKNOWN_QUERY)]
+"""The answers to a command and to a query that the key-value store does not know."""
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
 _decode_change = msgspec.msgpack.Decoder(SessionChange).decode
 _decode_ballot = msgspec.msgpack.Decoder(Ballot).decode
@@ -189,6 +190,7 @@ def _is_same(answer: bytes, wanted: bytes) -> bool:
 
 
 def _is_too_early(operation: Operation, index: int, floor: int) -> bool:
+    """Return whether an operation at `index` misses one that had returned at index `floor` before it was invoked."""
     if operation.kind is Kind.STALE:
         return False
     return index <= floor if operation.writes else index < floor
@@ -284,6 +286,7 @@ class Replay:
         return EntryOutcome(entry)
 
     def _notify(self, call: Callable[[Any, Applied], None], entry: Entry) -> None:
+        """Call each state machine that observes elections and membership changes, unless it is not enabled yet."""
         for name, observer in self._observers.items():
             if not self._own.waits(name, self._level):
                 call(observer, self._applied(entry, OWN_SESSION, name))
@@ -293,6 +296,7 @@ class Replay:
         return Applied(*place, self._level, version=self._own.version(machine))
 
     def _carry_out(self, batch: Batch, entry: Entry) -> list[bytes] | None:
+        """Apply a batch and return its answers; None if it is a duplicate, or its session is not open."""
         own = batch.session == OWN_SESSION
         if not own and not self._sessions.admit(batch.session, batch.sequence, entry.time_ms):
             return None
@@ -351,7 +355,7 @@ class ExpectedSessions:
         self._ttl_ms = SESSION_TTL_MS
         self._count_max = SESSIONS_MAX
         self._open: dict[int, Session] = {}
-        """By number, the most recently used last."""
+        """The open sessions by number, the most recently used last."""
 
     def expire(self, now_ms: int) -> None:
         """Close the sessions that are idle for too long at the time of the next entry."""
@@ -360,7 +364,8 @@ class ExpectedSessions:
 
     def change(self, index: int, change: SessionChange, now_ms: int) -> None:
         """Apply an entry that opens or closes a session, and the limits in it. A new session has the number `index`."""
-        self._ttl_ms, self._count_max = change.ttl_ms, change.count_max
+        self._ttl_ms = change.ttl_ms
+        self._count_max = change.count_max
         self.expire(now_ms)
         self._limit(self._count_max)
         if change.closes:

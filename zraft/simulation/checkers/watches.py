@@ -28,6 +28,7 @@ class Changes:
 
 
 def _change(entry: bytes | None, key: bytes, revision: int) -> kv.Change:
+    """Return the change that leaves a key with this encoded entry; None means that the key was deleted."""
     if entry is None:
         return kv.Change(kv.KeyValue(key, b"", 0, revision, 0), True, None)
     found = kv.decode_entry(entry)
@@ -49,17 +50,18 @@ def check(clients: Iterable[WatchClient], changes: Mapping[int, list[kv.Change]]
             if seen.compacted and not seen.watch.next < seen.compacted <= forgotten:
                 raise Violation(
                     "C4",
-                    f"{_named(client, seen)}: ended at {seen.watch.next}, as if all before"
+                    f"{_describe(client, seen)}: ended at {seen.watch.next}, as if all before"
                     f" {seen.compacted} was forgotten",
                 )
     return count
 
 
-def _named(client: WatchClient, seen: Seen) -> str:
+def _describe(client: WatchClient, seen: Seen) -> str:
     return f"{client.name}, {seen.watch.start!r} to {seen.watch.end!r} from revision {seen.first} on"
 
 
 def _check_seen(client: WatchClient, seen: Seen, changes: Mapping[int, list[kv.Change]]) -> None:
+    """Check that a watch has shown exactly the changes of its keys, up to the revision that it has reached."""
     watch = seen.watch
     wanted = [
         change
@@ -71,4 +73,4 @@ def _check_seen(client: WatchClient, seen: Seen, changes: Mapping[int, list[kv.C
     if found != wanted:
         place = next((at for at, pair in enumerate(zip(found, wanted, strict=False)) if pair[0] != pair[1]), -1)
         shown = (found[place : place + 1], wanted[place : place + 1]) if place >= 0 else (len(found), len(wanted))
-        raise Violation("C4", f"{_named(client, seen)}: saw {shown[0]}, not {shown[1]}")
+        raise Violation("C4", f"{_describe(client, seen)}: saw {shown[0]}, not {shown[1]}")

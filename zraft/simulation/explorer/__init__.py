@@ -1,36 +1,40 @@
-"""Visits every order of events for the script lease, within bounds, and checks that leader scripts never overlap.
+"""Visits every order of events for the script lease, within bounds, and checks that the job never runs twice at once.
 
-Searches with `Bounds.stops` also stop and start the job. They check that no script is in effect from the moment at
+The job is *in effect* on a host while its leader hook runs, or has left effects that no follower hook has undone. A
+*notice* is the message with which a guard proves that its lease has ended. The *handover time* is how long a new
+leader waits if it gets no notice.
+
+Searches with `Bounds.stops` also stop and start the job. They check that the job is not in effect from the moment at
 which a leader has the proof of a stop (`LeaseHolder.stopped_from`) until a start is committed. The report on the
-`follower` script can only delay that moment; the simulator checks it.
+follower hook can only delay that moment; the simulator checks it.
 
 Searches with `Bounds.finishes` give the job a stop grace that outlasts the search. A planned stop may begin whenever
 the job runs, and a stop of the job begins one too. Every other event may happen meanwhile.
 
 Searches with `Bounds.power_off` give both hosts a power-off hook (`switched_host`). There, the service is in effect
-until a `follower` script has *succeeded* or the host is off. They also check that no run of the hook is needless: it
-starts only against the holder of the last lease, on a leader whose quorum has answered after the due time, and is
-killed when the holder is heard. With ``wait``, an overlap is allowed once a run of the hook has failed. One search
-begins with a holder that is lost for good (`Bounds.is_holder_lost`). It has few enough events to let a pause interrupt
-the hook for a whole lease wait (`Bounds.interruptions`).
+until a follower hook has *succeeded* or the host is off. They also check that no run of the hook is needless: it
+starts only against the last lease holder, on a leader whose quorum has answered after the due time, and is
+killed when that host responds. With ``wait``, an overlap is allowed once a run of the hook has failed. One search
+begins with a lease holder that is lost for good (`Bounds.is_holder_lost`). It has few enough events to let a pause
+interrupt the hook for a whole lease wait (`Bounds.interruptions`).
 
 There is no second model: `host` runs the product's `LeaseHolder`, `LeaseNotices`, `HookScheduler`, `Lifecycle`,
 `RunQueue` and `LeaseState`. `search` goes through the states breadth first, so the trace of an overlap is a shortest
-one. ``scripts/faults/explore`` runs it.
+one. `states` numbers the states of each host. ``scripts/faults/explore`` runs the search.
 
 **Bounds.** Two hosts can hold the lease; other voters make up the majorities. `search.Bounds` limits the terms, the
 time and the number of faults; `search.SHORT` and `search.LONG` have the values. Time passes in ticks of a second.
-``grace_ms`` and the timeout of the `follower` script are one tick each, ``yield_after_ms`` is one or two, and
+``grace_ms`` and the timeout of the follower hook are one tick each, ``yield_after_ms`` is one or two, and
 ``kill_margin_ms`` is 0, so the handover time has no slack. Each search asserts that it has reached its `purpose`.
 
 **Events without a limit.** An election; a commit, also one that its leader learns of after the next election; an
-answered heartbeat; the arrival of a notice or of a newer term; the end of a script. Each may also not happen, for any
-time: that is a partition, or a slow script. With a power-off hook: the arrival of a report, also of an old one, or of a
+answered heartbeat; the arrival of a notice or of a newer term; the end of a hook. Each may also not happen, for any
+time: that is a partition, or a slow hook. With a power-off hook: the arrival of a report, also of an old one, or of a
 guard's sign of life; the moment at which the hook turns the other host off; and a failure of that hook.
 
 **Faults.** A node crashes, and may start again. A guard crashes. A node freezes, and may wake. The reports of a guard
-are late. A script fails. A service exits with 0, and ``on_success: restart`` starts it again. The operator restarts the
-script, or pauses scripts and may resume them. The node cuts a planned stop short. With a power-off hook, a whole host
+are late. A hook fails. A service exits with 0, and ``on_success: restart`` starts it again. The operator restarts the
+job, or pauses hooks and may resume them. The node cuts a planned stop short. With a power-off hook, a whole host
 loses power and may boot, or freezes and may resume.
 
 **Assumptions.**
@@ -40,8 +44,8 @@ loses power and may boot, or freezes and may resume.
 - Clocks have the same rate, and a guard is late only if its whole host is frozen. The simulator varies these.
 - There is no keeper. ``scripts/faults/overlaps --long-stops`` checks that it ends the job of a frozen guard.
 - An order reaches the guard at once, and a killed process is gone at once.
-- Each node may always start the script. Fitness only withholds starts, so `Placement` does not run.
-- Without a power-off hook, a ``oneshot`` script is in effect until a `follower` script has ended, with whatever result.
+- Each node may always start the job. Fitness only withholds starts, so `Placement` does not run.
+- Without a power-off hook, a ``oneshot`` job is in effect until a follower hook has ended, with whatever result.
 - The power-off hook exits with 0 only after it has turned its target off.
 
 **Branches left out.** By ``coverage run --branch``, the short form reaches 85 % of the lease, its notices and the
@@ -49,9 +53,9 @@ queue. The tests of `zraft.hooks` and `zraft.replica` have the rest, which is:
 
 - Removed members, clean stops, and proposals that the core refuses. The simulator draws these.
 - What a restarted node reads of its earlier leases; and notices that come with a vote request.
-- A script without a mode or without a `follower` script, hence the order ``end``; notification scripts; a run without
+- A job without a mode or without a follower hook, hence the order ``end``; notification hooks; a run without
   a lease; retries of a failed cleanup that are given up.
-- A script that cannot be started or has an escaped process; a cleanup that is interrupted, or killed before a pause.
+- A hook that cannot be started or has an escaped process; a cleanup that is interrupted, or killed before a pause.
 - An order or a renewal that reaches the guard after a newer one, or after the guard has closed that lease.
 - ``due_ms`` of the queue: guards act at each tick.
 """

@@ -1,4 +1,8 @@
-"""One host of the explorer: the real script lease and the real queue of its guard, with an oracle for Raft."""
+"""One host of the explorer: the real script lease and the real queue of its guard, with an oracle for Raft.
+
+The *oracle* stands in for the Raft core: the search tells it who leads and what is committed. A `Host` has a method for
+each event that can happen to it. A job is *finishing* while it uses the stop grace of a planned stop.
+"""
 
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
@@ -26,41 +30,49 @@ Log = tuple[tuple[Term, bytes], ...]
 
 
 class Situation(StrEnum):
-    """What a search may exist for. One that never gets there proves nothing about it."""
+    """A situation that a search is meant to reach. A search that never reaches it proves nothing about it."""
 
     NOTICE = "notice"
+    """A leader takes over from the other host after a notice from it."""
     WAIT = "wait"
-    """A leader follows the other host: on its notice, or after the whole handover time."""
+    """A leader takes over from the other host after waiting for the whole handover time."""
     RENEWAL = "renewal"
+    """The deadline of an open lease is extended, in any way."""
     QUIET_RENEWAL = "quiet renewal"
-    """The deadline of an open lease is extended: in any way, or by `renew_if_due`."""
+    """The deadline is extended by `renew_if_due`."""
     DEADLINE = "deadline"
+    """The guard ends a hook by itself, because the lease has expired."""
     ORPHAN = "node_died"
-    """The guard ends a script by itself."""
+    """The guard ends a hook by itself, because its node has exited."""
     UNBOUNDED = "unbounded"
+    """The deadline of a lease is removed, as in a pause."""
     RESTART = "restart"
+    """The job restarts for another reason than an exit with 0."""
     AUTOMATIC_RESTART = "automatic restart"
+    """A service starts again on the leader after an exit with 0."""
     RESTART_OF_A_FOLLOWER = "restart of a follower"
-    """A service starts again after an exit with 0: on the leader, or in a pause on a node that no longer leads."""
+    """A service starts again after an exit with 0, during a pause, on a node that no longer leads."""
+    # A leader has the proof that the job is stopped: there is no lease, a notice has come, or the time is over.
     STOP_WITHOUT_LEASE = "stop without a lease"
     STOP_BY_NOTICE = "stop by notice"
     STOP_BY_TIME = "stop by time"
-    """A leader has the proof that the job is stopped."""
     START = "start"
-    """A `leader` script runs under a lease that follows a stop and a start."""
+    """A leader hook runs under a lease that follows a stop and a start."""
     LONG_STOP = "long stop"
     """A finishing job outlasts the short grace period."""
+    # A planned stop is cut short. Each value ends with the guard's reason.
     CUT_BY_DEADLINE = "cut by deadline"
     CUT_BY_CRASH = "cut by node_died"
     CUT_BY_FAULT = "cut by fault"
     CUT_BY_NEXT_RUN = "cut by replaced"
-    """A planned stop is cut short. The values end with the guard's reason."""
+    # A stop of the job begins a planned stop; or a start or a pause is applied during a planned stop.
     FINISH_FOR_STOP = "finish for a stop"
     START_DURING_FINISH = "start during a finish"
     PAUSE_DURING_FINISH = "pause during a finish"
     POWER_OFF = "power-off"
+    """A leader takes over from the other host after the power-off hook has succeeded."""
     REPORT = "report"
-    """A leader follows the other host: after a success of the power-off hook, or on the report of that host."""
+    """A leader takes over after the other host has reported that its follower hook has succeeded."""
     FAILED_STOP = "failed stop"
     FAILED_POWER_OFF = "failed power-off"
     CANCELLED_POWER_OFF = "cancelled power-off"
@@ -70,7 +82,7 @@ class Situation(StrEnum):
 def settings_of(
     node: NodeId, mode: Mode, yield_ticks: int = 1, *, restarts_on_success: bool = False, has_stop_grace: bool = False
 ) -> HookSettings:
-    """Return the settings of a host whose `leader` script has this mode."""
+    """Return the settings of a host whose leader hook has this mode."""
     programs = {
         "leader": Program(("leader",), mode=mode, restarts_on_success=restarts_on_success),
         "follower": Program(("follower",), timeout_ms=TICK_MS),
@@ -121,7 +133,7 @@ class Oracle:
 
     @property
     def confirmed_leader(self) -> NodeId | None:
-        """No leader is an interim leader."""
+        """The same as `leader`, because the explorer has no interim leaders."""
         return self.leader
 
     @property
@@ -139,7 +151,9 @@ class Oracle:
     def step_down(self, reason: str, now: float) -> None:
         """Stop leading."""
         if self.is_established:
-            self.leader, self.confirmed_at, self.proposal = None, -inf, None
+            self.leader = None
+            self.confirmed_at = -inf
+            self.proposal = None
 
     def begin_next_term(self, now: float) -> None:
         """Stop leading. The search chooses the winner of the next term."""
@@ -150,11 +164,11 @@ class Oracle:
         return []
 
     def leader_ended(self, gone: EndedLeader, wait_ms: float | None, now: float) -> None:
-        """Do nothing, for the same reason."""
+        """Do nothing, because any host may win the next election at any time."""
 
 
 class Script(NamedTuple):
-    """The process of a script."""
+    """The process of a hook."""
 
     order: RunOrder
     timeout_at: float
@@ -170,18 +184,19 @@ class Host:
         self._settings = settings
         self._now_ms = 0
         self.script: Script | None = None
-        """The script of the oldest guard, which has the lock."""
+        """The running hook. It belongs to the oldest guard, because that guard has the lock."""
         self.is_in_effect = False
-        """Whether a `leader` script runs here, or has left effects."""
+        """Whether a leader hook runs here, or has left effects."""
         self.notices: frozenset[Notice] = frozenset()
         """All notices that this host has sent."""
         self.reached: frozenset[Situation] = frozenset()
-        """What the last event has brought about. This is no part of the state."""
+        """The situations that the last event has reached. This is not part of the state."""
         self.is_frozen = False
         self.late_reports: list[GuardReport] | None = None
         """The reports that the node has not read; None while it reads each at once."""
         self._reports: list[GuardReport] = []
         self._queues: list[RunQueue] = []
+        """The queue of each guard that still works, oldest first."""
         self.node: Node | None = None
         self.start()
 
@@ -201,7 +216,7 @@ class Host:
         self._queues[-1].orphan()
 
     def crash_guard(self) -> None:
-        """End the guard. Its keeper kills the script; the node starts a guard for the cleanup, and exits."""
+        """End the guard. Its keeper kills the hook; the node starts a guard for the cleanup, and exits."""
         if len(self._queues) == 1:
             self._kill_script()
         cleanup = self._queues[-1].abandon()
@@ -248,7 +263,10 @@ class Host:
             self.reached |= {Situation.PAUSE_DURING_FINISH}
 
     def confirm(self, is_quiet: bool) -> None:
-        """Let a quorum answer a heartbeat round that the leader sends now. A quiet turn renews by itself."""
+        """Let a quorum answer a heartbeat round that the leader sends now.
+
+        With `is_quiet`, nothing else changes in that turn, so the node renews the lease with `renew_if_due`.
+        """
         assert self.node is not None, "the node is down"
         self.node.raft.confirmed_at = self._now_ms
         if is_quiet:
@@ -257,7 +275,7 @@ class Host:
             self.reached |= {Situation.QUIET_RENEWAL} if self.deadline_ms > before else set()
 
     def restart_script(self) -> None:
-        """Let the operator restart the `leader` script, as `Placement` does it."""
+        """Let the operator restart the job, as `Placement` does it."""
         assert self.node is not None, "the node is down"
         if self.node.scheduler.leader_hook.is_start_script:
             self.node.lease.end_term(self._now_ms)
@@ -265,7 +283,7 @@ class Host:
             self.node.lease.restart()
 
     def plan_stop(self) -> None:
-        """Let the job finish. It does not start here again until `drop_plan`, so this stands for every cause."""
+        """Begin a planned stop. The job does not restart here until `drop_plan`, so this covers every cause."""
         assert self.node is not None, "the node is down"
         self.node.is_leaving = True
         self.node.lease.finish(StopCause.TRANSFER)
@@ -286,7 +304,7 @@ class Host:
         self.node.lease.notices.take(self.node.raft.peers[0], notice)
 
     def end_script(self, exit_code: int | None) -> None:
-        """Let the script exit by itself, or by the signal that it has got. It has lasted long enough to restart."""
+        """Let the hook exit by itself, or by the signal that it has got. It has lasted long enough to restart."""
         assert self.script is not None, "no script runs"
         order = self.script.order
         reason = self.script.reason or "exit"
@@ -361,6 +379,7 @@ class Host:
     # -- the guards ----------------------------------------------------------------------------------------------------
 
     def _run_guards(self) -> None:
+        """Let each guard do what is due. Only the oldest may start hooks, and it exits when it has finished."""
         for queue in [*self._queues]:
             queue.expire(self._now_ms)
             queue.tick(self._now_ms)
@@ -400,6 +419,7 @@ class Host:
         return {Situation.AUTOMATIC_RESTART if self.node.raft.is_established else Situation.RESTART_OF_A_FOLLOWER}
 
     def _terminate(self, reason: str, grace_ms: int) -> None:
+        """Send SIGTERM to the running hook, if there is one, and schedule SIGKILL after `grace_ms` at the latest."""
         if (script := self.script) is not None:
             kill_at = min(script.kill_at, self._now_ms + grace_ms)
             if script.reason == FINISH and kill_at < script.kill_at:
@@ -460,6 +480,7 @@ class Node:
             self._host.reached |= {self._end_of_wait(held.lease.term)}
 
     def _end_of_wait(self, term: Term) -> Situation:
+        """Return what has ended the wait for the other host's lease of `term`."""
         if self.lease.notices.shown == term:
             return Situation.NOTICE
         if self.lease.last_holder.powered_off_term == term:
@@ -476,5 +497,6 @@ class Node:
         return Situation.STOP_BY_NOTICE if self.lease.notices.shown == held.lease.term else Situation.STOP_BY_TIME
 
     def _draw_secret(self, size: int) -> bytes:
+        """Return one of two secrets for each term, in turn. Random ones would make the number of states unbounded."""
         self._secrets = 1 - self._secrets
         return bytes([self.raft.term, self._secrets]).ljust(size, b"\0")

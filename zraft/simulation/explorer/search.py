@@ -1,4 +1,8 @@
-"""The breadth-first search over both hosts, and the promises that Raft keeps as its oracle."""
+"""The breadth-first search over the states of both hosts.
+
+A `World` is one state, and a `Step` leads to the next. The search also plays the part of Raft: it allows only the
+elections and commits that Raft could produce. The package docstring has the bounds and assumptions.
+"""
 
 from collections import deque
 from collections.abc import Iterator
@@ -38,13 +42,14 @@ class Bounds(NamedTuple):
     power_off: OnPowerOffFailure | None = None
     """``on_power_off_failure`` of a ``oneshot`` with a power-off hook; None without that hook."""
     is_holder_lost: bool = False
-    """Whether the search begins with a first holder whose host has frozen for good. That allows many more ticks."""
+    """Whether the search begins with a lease holder whose host has frozen for good. That allows many more ticks."""
     interruptions: int = 0
     """How often the operator may pause the hooks while the power-off hook runs, without using up a fault."""
     purpose: tuple[Situation, ...] = ()
     """What the search must reach."""
 
 
+# Groups of situations, from which each search below puts its `purpose` together.
 _HANDOVERS = Situation.NOTICE, Situation.WAIT
 _RENEWALS = Situation.RENEWAL, Situation.QUIET_RENEWAL
 _FAULTS = Situation.NOTICE, Situation.ORPHAN, Situation.UNBOUNDED
@@ -109,22 +114,29 @@ class Result(NamedTuple):
 
     states: int
     serving: frozenset[Term]
-    """The terms in which a `leader` script has started in some state. A search without starts would prove nothing."""
+    """The terms in which a leader hook has started in some state. A search without starts would prove nothing."""
     trace: list[str]
-    """A shortest way to two `leader` scripts, one despite a proved stop, or a needless power-off; else empty."""
+    """A shortest sequence of events that leads to a violation; empty if there is none.
+
+    The violations are two jobs at once, a job in spite of a proved stop, and a needless power-off.
+    """
 
 
 class World(NamedTuple):
     """One state: both hosts, and the truth about Raft."""
 
     hosts: tuple[int, ...]
+    """The state of each host, as numbered by its `HostStates`."""
     ticks: int
+    """How many ticks are left."""
     faults: int
+    """How many faults are left."""
     finishes: int
-    """How many ticks, faults and planned stops are left."""
+    """How many planned stops are left."""
     term: Term = 0
+    """The newest term."""
     leader: int = 0
-    """The newest term, and the host that has won it."""
+    """The host that has won that term, as an index into `HOSTS`."""
     log: Log = ()
     """The committed entries."""
     proposal: bytes | None = None
@@ -156,6 +168,7 @@ def _new_host(node: NodeId, bounds: Bounds) -> Host:
 
 
 def _is_violation(world: World, views: list[View]) -> bool:
+    """Return whether a power-off is needless, or the job is in effect on more hosts than is allowed."""
     if any(each.power.needless_run for each in views):
         return True
     is_excused = any(each.power.has_failed_power_off for each in views)
@@ -163,6 +176,8 @@ def _is_violation(world: World, views: list[View]) -> bool:
 
 
 class _Search:
+    """One search within given bounds."""
+
     def __init__(self, bounds: Bounds) -> None:
         self._bounds = bounds
         self._reached: set[Situation] = set()
@@ -170,7 +185,7 @@ class _Search:
         for node in HOSTS:
             host = _new_host(node, bounds)
             host.settle()
-            host.end_script(0)  # The search begins after the first `follower` script.
+            host.end_script(0)  # The search begins after the first follower hook.
             host.settle()
             self._states.append(HostStates(host))
 
@@ -195,6 +210,7 @@ class _Search:
         return Result(len(parents), frozenset(serving), [])
 
     def _first_world(self) -> World:
+        """Return the state in which the search begins."""
         world = World((0, 0), self._bounds.ticks, self._bounds.faults, self._bounds.finishes or 0)
         if not self._bounds.is_holder_lost:
             return world
@@ -203,6 +219,7 @@ class _Search:
         return self._at(world, 0, ("suspend",))
 
     def _trace(self, world: World, parents: dict[World, World | None]) -> list[str]:
+        """Return a line for each event on the way to `world`."""
         lines = []
         while (before := parents[world]) is not None:
             host, text = next((host, text) for host, text, after in self._steps(before) if after == world)
@@ -233,7 +250,7 @@ class _Search:
         return self._follow_stop(after, view) if self._bounds.stops else after
 
     def _follow_stop(self, world: World, view: View) -> World:
-        """Count a proof from the moment at which a host has it, unless a start has ended that stop."""
+        """Set `is_promised` once a host has the proof of a stop, unless a start has already ended that stop."""
         if view.script == "leader" and view.is_holder and (view.term, _START) in world.log[:-1]:
             self._reached.add(Situation.START)
         if view.stop_proof is None or any(data == _START for _, data in world.log[view.applied :]):
@@ -242,6 +259,7 @@ class _Search:
         return world._replace(is_promised=True)
 
     def _steps(self, world: World) -> Iterator[Step]:
+        """Yield every event that is possible in `world`, with the state after it."""
         if world.ticks and world.term:
             later = world._replace(ticks=world.ticks - 1)
             yield None, "a second passes", self._at(self._at(later, 0, ("tick",)), 1, ("tick",))
@@ -279,7 +297,7 @@ class _Search:
             yield from self._messages(world, host, other)
 
     def _messages(self, world: World, host: int, other: View) -> Iterator[Step]:
-        """Yield what a node may hear of the other host. That matters only while the other has the last lease."""
+        """Yield what a node may receive from the other host. That matters only while the other has the last lease."""
         if not _has_lease(world, 1 - host):
             return
         if other.power.gives_signs_of_life:
@@ -304,7 +322,10 @@ class _Search:
             yield host, "a quorum answers its heartbeat in a quiet turn", self._at(world, host, ("confirm", True))
 
     def _steps_of_raft(self, world: World, host: int, view: View, other: View) -> Iterator[Step]:
+        """Yield the elections, commits, heartbeats and notices that are possible at a host."""
+
         def tell(after: World) -> World:
+            """Return the state after this host has learned the term, leader and log of `after`."""
             return self._at(after, host, ("learn", after.term, HOSTS[after.leader], after.log))
 
         def commit(data: bytes) -> World:
@@ -374,6 +395,7 @@ def _commands(world: World, bounds: Bounds) -> Iterator[tuple[str, World]]:
 
 
 def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
+    """Yield the events of a host that do not count against the limit of faults."""
     if view.is_terminated:
         yield f"its {view.script} script ends by the signal", ("end_script", None)
     elif view.script == "power_off":
@@ -391,7 +413,7 @@ def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
 
 
 def _faults(view: View, bounds: Bounds) -> Iterator[tuple[str, Event]]:
-    """Yield the faults of a host. One that neither leads nor runs a script just takes no part, as in a partition."""
+    """Yield the faults of a host. An idle follower gets none, because they would look like a partition."""
     if view.script in ("leader", "follower") and not view.is_terminated:
         yield f"its {view.script} script fails", ("end_script", 1)
     if view.script == "leader" and not view.is_terminated and bounds.restarts:

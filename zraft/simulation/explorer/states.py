@@ -25,8 +25,12 @@ from zraft.wire.scriptlease import LeaseState, Notice
 Event = tuple[str, *tuple[Hashable, ...]]
 """The name of a method of `Host`, and its arguments."""
 _PLAIN = frozenset({int, float, bool, str, bytes, type(None), frozenset, msgspec.UnsetType})
+"""Immutable types, which are compared and shared as they are."""
 _WITHOUT_EFFECT = (HookSettings, Settings, BuiltinFunctionType, RunContext, CheckContext, LastRun, Probation, Following)
-"""What is constant, or only told to scripts, people and `Placement`. States that differ only there count as one."""
+"""Types that are ignored when states are compared.
+
+Their values are constant, or are only passed on to hooks, to users and to `Placement`.
+"""
 
 
 class PowerView(NamedTuple):
@@ -37,7 +41,7 @@ class PowerView(NamedTuple):
     has_failed_power_off: bool = False
     needless_run: str = ""
     heartbeats: frozenset[Heartbeat] = frozenset()
-    """What the other host may hear now."""
+    """The heartbeats that the other host may receive now."""
     gives_signs_of_life: bool = False
 
 
@@ -46,7 +50,7 @@ class View(NamedTuple):
 
     is_in_effect: bool
     script: str
-    """The event of the script that runs; empty if none does."""
+    """The event of the hook that runs; empty if none does."""
     is_terminated: bool
     notices: frozenset[Notice]
     is_up: bool
@@ -74,8 +78,9 @@ class HostStates:
         self._hosts: list[Host] = []
         self._numbers: dict[Hashable, int] = {}
         self._parts: dict[Hashable, tuple[int]] = {}
-        """A short stand-in for each value that is part of a state."""
+        """A short key for each value that is part of a state, so that states stay small and hash quickly."""
         self._steps: dict[tuple[int, Event], int] = {}
+        """The transitions that were computed: the next state, by state and event."""
         self.views: list[View] = []
         self.reached: set[Situation] = set()
         self._add(first)
@@ -92,6 +97,7 @@ class HostStates:
         return found
 
     def _add(self, host: Host) -> int:
+        """Return the number of a host's state, and give it one if the state is new."""
         can_finish = host.node is not None and host.node.scheduler.can_finish  # It depends on `LastRun`.
         number = self._numbers.setdefault((self._value_of(host, {}), can_finish), len(self._hosts))
         if number == len(self._hosts):
@@ -102,7 +108,7 @@ class HostStates:
     def _value_of(self, item: Any, seen: dict[int, int]) -> Hashable:
         """Return a value that is equal for two objects if all their attributes are, at any depth."""
         kind = type(item)
-        if kind is dict:
+        if kind is dict:  # The environment and the arguments in an order do not affect later events.
             parts = [*item, *({**item, "env": None, "argv": None} if "env" in item else item).values()]
         elif isinstance(item, _WITHOUT_EFFECT):
             return None

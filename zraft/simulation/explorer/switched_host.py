@@ -18,9 +18,9 @@ from zraft.wire.jobstop import Cleanup
 from zraft.wire.scriptlease import Notice
 
 DUE_AFTER_MS = TICK_MS
-"""The shortest silence after which the hook may start."""
+"""How long the lease holder must at least have been silent before the power-off hook may start."""
 LEASE_WAIT_MS = 4 * TICK_MS
-"""The silence after which it may start against a holder that was never heard, or that has outlived its term."""
+"""The longer silence that is needed if the lease holder has sent nothing at all, or has outlived its term."""
 
 
 class Heartbeat(NamedTuple):
@@ -60,13 +60,13 @@ class SwitchedHost(Host):
     # -- events --------------------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Boot if the host is off, and start a process of the node, which has heard nobody."""
+        """Boot if the host is off, and start a process of the node, which has received no message yet."""
         self._heard_at = -inf
         self._has_run_hook = False
         super().start()
 
     def lose_power(self) -> None:
-        """End the node, its guards, their scripts and the service."""
+        """End the node, its guards, their hooks and the service."""
         self.node = None
         self.script = None
         self.late_reports = None
@@ -115,7 +115,7 @@ class SwitchedHost(Host):
         super().receive(notice)
 
     def end_script(self, exit_code: int | None) -> None:
-        """Let the script end. Only a follower hook that exits with 0 by itself has stopped the service."""
+        """Let the hook end. Only a follower hook that exits with 0 by itself has stopped the service."""
         assert self.script is not None, "no script runs"
         event = self.script.order["event"]
         reason = self.script.reason
@@ -189,9 +189,9 @@ class SwitchedHost(Host):
             return "its target is not another host with the last lease"
         if raft.lease_state.paused:
             return "scripts are paused"
-        was_lost_in_office = -inf < self._heard_at < self._elected_at
+        was_lost_before_election = -inf < self._heard_at < self._elected_at
         may_be_off_again = self._has_run_hook and self._heard_at > -inf
-        silence_ms = DUE_AFTER_MS if was_lost_in_office or may_be_off_again else LEASE_WAIT_MS
+        silence_ms = DUE_AFTER_MS if was_lost_before_election or may_be_off_again else LEASE_WAIT_MS
         if raft.confirmed_at < max(self._heard_at, self._elected_at) + silence_ms:
             return "no quorum has answered since the hook became due"
         return "" if raft.confirmed_at == self._now_ms else "the quorum is not fresh"

@@ -1,6 +1,7 @@
-"""An operator gives commands in any order, during partitions. Two leader scripts must never run at once (I23).
+"""A scenario in which an operator gives random commands during partitions. The job must never run twice at once (I23).
 
-The operator heeds what the real commands say: after a warning, the host is turned off, or the command is not given.
+The operator follows the warnings of the real commands: after a warning, the operator either turns the host off or does
+not give the command.
 """
 
 from collections.abc import Callable
@@ -20,6 +21,7 @@ from zraft.wire.requests import DrainRequest, HooksPause, TransferRequest
 
 STEPS = 45
 LEARNS_WITHIN_MS = 10_000
+"""How long the operator waits for a removed node to end its job, before turning its host off."""
 
 
 class CommandTrial(JobCluster):
@@ -33,10 +35,11 @@ class CommandTrial(JobCluster):
         self._spares = list(self.context.ids[3:])
 
     def run(self) -> None:
-        """Raise `Violation` if two scripts overlap."""
+        """Raise `Violation` if the job runs on two nodes at once."""
         random = self._random
         self.simulation.run_for(3_000)
         for _ in range(STEPS):
+            # Most commands aim at the node that runs the job.
             holders = [each.id for each in self.simulation.running() if each.scripts.serving_term]
             self._step(random.choice((*holders * 8, *self.context.ids)))
             self.context.hits["operator_commands"] += 1
@@ -45,6 +48,7 @@ class CommandTrial(JobCluster):
         self.simulation.run_for(6_000)
 
     def _step(self, node: NodeId) -> None:
+        """Give one command, drawn by weight. Those that need a target aim at `node`."""
         random = self._random
         steps: list[tuple[float, Callable[[], object]]] = [
             (4, partial(self.ask, HooksPause(1, True))),
@@ -72,12 +76,12 @@ class CommandTrial(JobCluster):
             self._heals.pop()()
 
     def restart_script(self) -> None:
-        """Do what ``zraft job restart`` does, at each node that takes itself for the leader."""
+        """Do what ``zraft job restart`` does, at each node that considers itself leader."""
         for leader in self.simulation.leaders():
             leader.call_soon(partial(_restart_script, leader))
 
     def change_limits(self, node: NodeId) -> None:
-        """Restart a node with another grace period, and another time without a quorum."""
+        """Restart a node with other values of ``grace_ms`` and ``yield_after_ms``."""
         self.service.limits[node] = self._random.choice((20, 900, 3_000)), self._random.choice((700, 1_000, 3_000))
         if (process := self.simulation.nodes[node].process) is not None:
             process.stop()

@@ -1,4 +1,8 @@
-"""A simulated process whose leader script, check and floating IP are those of a `Service`."""
+"""A simulated process whose job, health check and floating IP behave as the model `Service` says.
+
+With a floating IP, the job runs under the *address holder*, ``zraft-floating-ip``, which reports on the job through its
+output. A *helper* is a process that the job leaves behind when it exits.
+"""
 
 from math import inf
 from typing import Any
@@ -22,24 +26,28 @@ from zraft.wire.requests import FloatingIpView
 
 ADDRESS = "10.0.0.100"
 HELPER_ENDS_MS = 20.0
+"""How long it takes to end a helper."""
 DAEMON_LASTS_MS = 1.3 * ONESHOT_TIMEOUT_MS
-"""Past the timeout of its hook, also by a slow clock."""
+"""How long the daemon of a oneshot lives. That is longer than the timeout of its hook, even by a slow clock."""
 _NEVER_IGNORED = (75, 126, 127)
+"""The exit codes that count even with ``on_failure: ignore``. The first asks for a retry, and is not a crash."""
 _TIMED_OUT = 124
 
 
 class JobGuard(SimulatedGuard):
-    """Runs the deployed version of the job as the leader script; behind an address, as ``zraft-floating-ip`` does."""
+    """Runs the deployed version of the job as the leader hook, and imitates the address holder if there is one."""
 
     service: Service
+    """The model of the job. `JobProcess` sets it."""
     holds_address: bool
-    """Both are set by the process."""
+    """Whether this host runs the job under the address holder. `JobProcess` sets it."""
     run: Run | None = None
     """The run whose service may answer here."""
     link_failure = ""
     """Why this host cannot hold a floating IP; empty if it can."""
 
     def _play(self, order: RunOrder) -> None:
+        """Schedule what a hook does after its start. The leader hook behaves as the deployed `Version` says."""
         self._stop_service()
         if order["event"] != "leader":
             super()._play(order)
@@ -58,9 +66,11 @@ class JobGuard(SimulatedGuard):
             self._after(min(version.start_ms, ONESHOT_TIMEOUT_MS), lambda: self._finish(order, run))
 
     def _runs(self, order: RunOrder) -> bool:
+        """Return whether the hook of this order runs, and is not being ended."""
         return self._queue.active is order and not self._ending
 
     def _crash(self, order: RunOrder, run: Run, code: int) -> None:
+        """Let the job fail with an exit code. The address holder keeps running if the failure is ignored."""
         if not self._runs(order):
             return
         self._stop_service()
@@ -68,12 +78,12 @@ class JobGuard(SimulatedGuard):
         run.has_crashed = code != _NEVER_IGNORED[0]
         is_ignored = setup.mode != "service" and setup.on_failure == "ignore" and code not in _NEVER_IGNORED
         if self.holds_address and is_ignored:
-            self._say(order, {"kind": "exited", "exit_code": code})
+            self._report_from_holder(order, {"kind": "exited", "exit_code": code})
         else:
             self._ended(order, "exit", code)
 
     def _exit_with_0(self, order: RunOrder, run: Run) -> None:
-        """Let a service exit with 0. Like the keeper, end its helper, unless the order makes that a daemon."""
+        """Let a service exit with 0. End its helper as the keeper would, unless the helper counts as a daemon."""
         if not self._runs(order):
             return
         self._stop_service()
@@ -83,13 +93,15 @@ class JobGuard(SimulatedGuard):
         run.has_succeeded = run.version.recycles(self.service.setup)
         run.has_crashed = not (run.has_succeeded or is_daemon)
         if self.holds_address:
-            self._say(order, {"kind": "succeeded", "duration_ms": lasted_ms, "has_processes": has_helper})
+            self._report_from_holder(
+                order, {"kind": "succeeded", "duration_ms": lasted_ms, "has_processes": has_helper}
+            )
             if is_daemon:
-                self._say(order, {"kind": "left", "pids": [2]})
+                self._report_from_holder(order, {"kind": "left", "pids": [2]})
         elif has_helper:
             self._report({"kind": "exited", "seq": order["seq"], "exit_code": 0, "duration_ms": lasted_ms, "left": [2]})
         if not is_daemon:
-            self._after(HELPER_ENDS_MS * has_helper, lambda: self._ended(order, "exit", 0))
+            self._after(HELPER_ENDS_MS if has_helper else 0.0, lambda: self._ended(order, "exit", 0))
 
     def _finish(self, order: RunOrder, run: Run) -> None:
         """Let a oneshot exit, or reach its time limit."""
@@ -98,9 +110,9 @@ class JobGuard(SimulatedGuard):
             return
         run.has_succeeded = True
         if self.holds_address:
-            self._say(order, {"kind": "exited", "exit_code": 0})
+            self._report_from_holder(order, {"kind": "exited", "exit_code": 0})
             if run.version.forks:
-                self._say(order, {"kind": "left", "pids": [2]})
+                self._report_from_holder(order, {"kind": "left", "pids": [2]})
         elif run.version.forks:
             self._report(
                 {"kind": "exited", "seq": order["seq"], "exit_code": 0, "duration_ms": self._lasted_ms, "left": [2]}
@@ -111,20 +123,22 @@ class JobGuard(SimulatedGuard):
             self._after(DAEMON_LASTS_MS - run.version.start_ms, lambda: self._lose_daemon(order))
 
     def _lose_daemon(self, order: RunOrder) -> None:
+        """Let the daemon that a oneshot has left behind exit."""
         if not self._runs(order):
             return
         self._stop_service()
         if self.holds_address:
-            self._say(order, {"kind": "gone", "were_killed": False})
+            self._report_from_holder(order, {"kind": "gone", "were_killed": False})
         else:
             self._ended(order, "exit", 0)
 
-    def _say(self, order: RunOrder, report: Report) -> None:
+    def _report_from_holder(self, order: RunOrder, report: Report) -> None:
+        """Send the node a report of the address holder, as a line of the job's output."""
         line = sentence(report)
         self._report({"kind": "output", "seq": order["seq"], "stream": "stdout", "line": line, "holder": report})
 
     def _stop_service(self) -> None:
-        """End the service. The follower script comes right after each leader script, and does so too."""
+        """Record that the service has ended. A follower hook runs right after each leader hook, and also ends it."""
         if self.run is not None:
             self.run.ended_at = min(self.run.ended_at, self._context.now)
 
@@ -155,7 +169,7 @@ class JobHost(SimulatedHost, frozen=True):
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that concern the process, with the floating IP."""
-        addresses = [FloatingIpView(ADDRESS, self.guard.has_address, False)] * self.holds_address
+        addresses = [FloatingIpView(ADDRESS, self.guard.has_address, False)] if self.holds_address else []
         return super().health() | {"floating_ips": addresses, "has_service": self.holds_address}
 
 
@@ -196,6 +210,7 @@ class JobProcess(Process):
         return SimulatedCheck(settings, random, self._check_fails, self.scripts.check_passed)
 
     def _check_fails(self, role: str) -> bool:
+        """Return whether a health check fails now, which it does if it asks a service that does not answer."""
         run = self.guard.run
         now = self.context.now
         if self.id in self._setup.without_script or (role != "leader" and self._setup.check != "only_one"):
@@ -205,7 +220,8 @@ class JobProcess(Process):
         return run is None or not run.answers(now)
 
     def _create_host(self) -> SimulatedHost:
-        self.guard.service, self.guard.holds_address = self._service, self._holds_address
+        self.guard.service = self._service
+        self.guard.holds_address = self._holds_address
         return JobHost(
             self.id, self.context, self._addressee, self.disk_thread, self._check, self.guard, self._holds_address
         )

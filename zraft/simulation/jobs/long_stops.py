@@ -1,7 +1,10 @@
 """Jobs whose stop grace is far above the handover time. Their stops must neither overlap (I23) nor hang (L7, L10, L11).
 
-A seed has two such clusters. In `LongStopTrial`, commands and faults aim at the job's node. The cluster of
-`long_stop_plan` has the seed's own faults, of networks, disks and clocks too.
+The *handover time* is how long a new leader waits for an old lease to expire. A job is *finishing* while it uses its
+stop grace.
+
+Each seed runs two such clusters. In `LongStopTrial`, commands and faults aim at the job's node. The cluster of
+`long_stop_plan` has the faults of the seed's plan instead, including those of networks, disks and clocks.
 """
 
 from functools import partial
@@ -19,12 +22,15 @@ from zraft.simulation.timeline import SeededRandom, chance, log_uniform
 SETUPS = (Setup(), Setup(has_follower_script=False), Setup(has_address=True), Setup("any"), Setup(None))
 STOP_GRACE_MS = 30_000
 HARMS = ("kill", "kill_guard", "power", "freeze", "link", "clean_stop")
+"""The faults that `LongStopTrial.harm` can cause on a node."""
 HARM_SHARE = 0.3
 """The share of the steps during a planned stop that harm the job's node."""
 CLEAN_STOP_SHARE = 0.05
+"""The share of the other steps that stop a node cleanly."""
 STOP_GRACE_HANDOVERS = 10
-CALMER = 2
-"""Faults are so many times rarer than in the first cluster, so that the job gets to run."""
+"""The stop grace in `long_stop_plan`, as a multiple of the handover time."""
+FAULT_INTERVAL_FACTOR = 2
+"""Faults are this many times rarer than in the first cluster, so that the job gets to run."""
 PLANNED_STOP_TIMEOUTS = {"transfer": 2, "clean_stop": 20, "drain": 80, "job_stop": 80}
 """The mean time between two commands of each kind, in election timeouts."""
 EVENTS_MAX = 6_000
@@ -74,7 +80,7 @@ class LongStopTrial(StopTrial):
 def long_stop_plan(plan: Plan) -> Plan:
     """Return a plan with fewer of the same faults, a service with a stop grace, and frequent planned stops."""
     faults = {
-        kind: rate * CALMER if kind in FAULTS and kind not in MESSAGE_FAULTS else rate
+        kind: rate * FAULT_INTERVAL_FACTOR if kind in FAULTS and kind not in MESSAGE_FAULTS else rate
         for kind, rate in plan.faults.items()
         if kind not in LASTING_FAULTS and kind != "long_stops"
     }

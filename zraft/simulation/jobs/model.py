@@ -1,4 +1,9 @@
-"""A user's job, and the truth about its service. Uses nothing of `wire.readiness`, so as not to share its mistakes."""
+"""The model of a user's job, which knows whether its service is really up.
+
+A `Setup` is the job's configuration, and a `Version` says how a deployed program behaves. A `Run` is one execution, and
+the `Service` has the runs on all hosts. The model uses nothing of `wire.readiness`, so that it does not share the
+mistakes of the code that it checks.
+"""
 
 from dataclasses import dataclass
 from math import inf
@@ -14,8 +19,9 @@ ONESHOT_TIMEOUT_MS = 12_000
 ON_PURPOSE_AFTER_MS = 1_000.0
 """With ``on_success: restart``, an exit with 0 after this time is no crash."""
 SLOW_WORKER_SERVES_MS = 20_000.0
+"""How long a healthy worker with a slow start serves before it exits on purpose."""
 TOLERANCE = 0.9
-"""A node measures a run a little differently. A crash loop is certain only within this share of its limits."""
+"""The share of the limits of a crash loop within which the loop is certain. Nodes measure runs a little differently."""
 
 
 class Setup(NamedTuple):
@@ -24,11 +30,17 @@ class Setup(NamedTuple):
     mode: str | None = "service"
     on_failure: str = "step_down"
     check: str = ""
-    """``plain`` and ``required`` ask only the leader's service, and ``only_one`` asks on each host; empty for none."""
+    """The kind of health check; empty for none.
+
+    ``plain`` and ``required`` ask only the leader's service, and ``only_one`` asks the service on each host.
+    """
     start_period_ms: int = 0
     has_address: bool = False
+    """Whether the job has a floating IP."""
     without_script: tuple[NodeId, ...] = ()
+    """The hosts whose configuration lacks the job."""
     without_address: tuple[NodeId, ...] = ()
+    """The hosts whose configuration lacks the floating IP."""
     on_success: str = "fail"
     has_follower_script: bool = True
 
@@ -39,12 +51,14 @@ class Version(NamedTuple):
     start_ms: float = 0.0
     """When the service answers. A oneshot exits then."""
     crash_ms: float = inf
+    """When the program exits with `exit_code`; infinite for never."""
     exit_code: int = 1
     hang_ms: float = inf
     """When the service stops answering, without an exit."""
     forks: bool = False
     """Whether a oneshot leaves its daemon as a child, which crashes some time after the timeout."""
     gets_address: bool = True
+    """Whether the floating IP comes up, if the job has one."""
     leaves_helper: bool = False
     """Whether a process that serves no client outlives an exit with 0."""
     is_missing: bool = False
@@ -56,6 +70,7 @@ class Version(NamedTuple):
 
 
 MISSING = Version(inf, crash_ms=1.0, exit_code=127, is_missing=True)
+"""The version on a host that lacks the program."""
 
 
 def draw_setup(random: Random, ids: tuple[NodeId, ...]) -> Setup:
@@ -74,20 +89,26 @@ def draw_setup(random: Random, ids: tuple[NodeId, ...]) -> Setup:
 
 
 def draw_good(random: Random, setup: Setup) -> Version:
-    """Draw a healthy version. Only a check or a oneshot can show a slow start, and `required` needs a start period."""
+    """Draw a healthy version.
+
+    It may start slowly only if zraft can see that, through a health check or because the job is a oneshot. A required
+    check also needs a start period for that.
+    """
     may_be_slow = bool(setup.start_period_ms) if setup.check == "required" else setup.check or setup.mode == "oneshot"
     return Version(random.uniform(1_000, 10_000) if may_be_slow and chance(random, 0.5) else 0.0)
 
 
 def draw_bad(random: Random, setup: Setup) -> Version:
-    """Draw a faulty version, whose fault zraft can know of."""
+    """Draw a faulty version, with a fault that zraft can detect in this setup."""
     good = draw_good(random, setup)
     after_ms = random.choice((log_uniform(random, 5, 900), random.uniform(1e3, 9e3)))
     code = random.choice((1, 1, 1, 75, 126, 127, 0 if setup.mode == "service" else 2))
     found = [Version(inf if setup.mode == "oneshot" else good.start_ms, after_ms, code)] * 4
     found += [Version(inf), good._replace(hang_ms=good.start_ms + after_ms)] if setup.check else []
     found += [Version(inf), good._replace(forks=True)] if setup.mode == "oneshot" else []
-    return random.choice(found + [good._replace(gets_address=False)] * setup.has_address)
+    if setup.has_address:
+        found.append(good._replace(gets_address=False))
+    return random.choice(found)
 
 
 def with_exits(random: Random, setup: Setup, version: Version, *, is_good: bool) -> Version:
@@ -120,7 +141,7 @@ class Run:
     doubted_at: float = inf
     """When a check first failed under this run."""
     continues: bool = False
-    """Whether the run before it has exited on purpose, so that clients just go on."""
+    """Whether the previous run exited on purpose, so that clients see no outage."""
 
     def answers(self, now: float) -> bool:
         """Return whether the service answers on its own host."""
@@ -155,7 +176,8 @@ class Service:
         runs = self.runs[-3:] if self.runs and self.runs[-1].has_crashed else self.runs[-4:]
         if [run.has_crashed for run in runs[:3]] != [True] * 3 or runs[-1].has_succeeded:
             return False
-        # Also the second or third run may have ended a loop. A run may have failed at its first failed check.
+        # Any later run ends the loop if it lasts a second, and twice as long as each run before it. For those, the time
+        # counts only until their first failed check, because the node may consider them failed from then on.
         return all(
             run.lasted_ms(now) < TOLERANCE * max(1_000, *(2 * each.lasted_ms(each.doubted_at) for each in runs[:at]))
             for at, run in enumerate(runs[1:], 1)

@@ -9,7 +9,7 @@ from zraft.simulation.violation import Violation
 from zraft.wire.requests import DrainRequest, HooksPause, JobStopRequest, Request
 
 SETUPS = (Setup(), Setup("oneshot"), Setup(None), *[Setup(has_follower_script=False)] * 3)
-"""Only without a follower script can time alone prove a stop."""
+"""Only without a follower hook can time alone prove a stop."""
 STOP_SHARE = 0.3
 """The share of the commands that are a stop or a start."""
 RETURNS_WITHIN_MS = 60_000
@@ -23,7 +23,7 @@ class StopTrial(CommandTrial):
         super().__init__(plan, setup or self._stop_random.choice(SETUPS))
 
     def run(self) -> None:
-        """Raise `Violation` if two scripts overlap, one runs in spite of a proved stop, or none after the start."""
+        """Raise `Violation` if the job runs twice at once, runs after a proved stop, or does not come back."""
         super().run()
         self.heal()
         until = self.context.now + RETURNS_WITHIN_MS
@@ -48,6 +48,7 @@ class StopTrial(CommandTrial):
         self.context.hits["job_stop"] += 1
 
     def _allow_job(self) -> None:
+        """Start the job, resume the hooks, and end all drains."""
         requests: list[Request] = [JobStopRequest(1, False), HooksPause(1, False)]
         requests += [DrainRequest(1, node, False) for node in self.context.ids]
         for request in requests:
@@ -55,7 +56,11 @@ class StopTrial(CommandTrial):
             self.simulation.run_for(200)
 
     def _expect_obstacle(self) -> None:
-        """Accept only that hosts which were turned off have taken the majority with them, or an unbounded lease."""
+        """Raise `Violation` unless there is a valid reason why the job does not run.
+
+        The reasons are that no leader or no eligible voter is left after hosts were turned off, or that the last lease
+        has no deadline.
+        """
         for leader in self.simulation.leaders():
             held = leader.machines.lease_state.held
             may_serve = any(map(self.context.priority_of, self._running_voters(leader.raft.memberships.current.voters)))

@@ -1,4 +1,9 @@
-"""Runs a job through bad deployments and a repair, and compares the verdict with the truth at each look."""
+"""Runs a job through bad deployments and a repair, and checks the health that zraft reports.
+
+The *verdict* is the health that ``zraft status`` would show. At short intervals it is compared with the `model`, which
+knows whether the service really runs. It must not be OK during an outage (V1), and must become OK for a healthy job
+(V2).
+"""
 
 from collections.abc import Callable, Mapping
 from math import inf
@@ -15,17 +20,21 @@ from zraft.simulation.timeline import SeededRandom, chance
 from zraft.simulation.violation import Violation
 from zraft.wire.requests import DrainRequest, Status, TransferRequest
 
-LOOK_EVERY_MS = 400.0
+POLL_INTERVAL_MS = 400.0
 DOWN_MS_MAX = 4_000.0
-"""The stated time of V1, which counts once there is a leader. A check adds `fall` + 1 intervals and timeouts."""
+"""How long the verdict may stay OK while the service is down and there is a leader (V1).
+
+A health check adds `fall` + 1 times its interval and timeout.
+"""
 LOOP_MS_MAX = 500.0
-"""The same for a crash loop."""
+"""How long the verdict may stay OK during a crash loop."""
 RECOVERY_MS_MAX = 420_000.0
-"""The longest backoff, and twice the longest run of a crash loop."""
+"""How long a healthy job may take to be OK: the longest backoff, and twice the longest run of a crash loop."""
 STEADY_MS = 5_000.0
+"""How long an expected state must last."""
 STEPS = 4
 BROKEN_NODES = 2
-"""So many can pass the job between them."""
+"""This many broken nodes are enough to pass the job back and forth, and so keep it from a healthy one."""
 Judge = Callable[[Mapping[NodeId, Status | None]], Verdict]
 
 
@@ -37,12 +46,14 @@ class JobTrial(JobCluster):
         self._judge = judge
         ids = tuple(f"n{number}" for number in range(1, min(plan.nodes, 4) + 1))
         self._exits = SeededRandom(plan.seed).of("jobs/exits")
+        """A second random generator, for exits with 0 and for the scenarios at the end of `run`."""
         if setup is None:
             setup = draw_setup(self._random, ids)
             if setup.mode == "service" and chance(self._exits, 0.4):
                 setup = setup._replace(on_success="restart")
         super().__init__(plan, setup, len(ids))
-        round_ms = 2 * self.context.plan.check_timeouts * self.context.plan.election_upper_ms * bool(setup.check)
+        job_plan = self.context.plan
+        round_ms = 2 * job_plan.check_timeouts * job_plan.election_upper_ms if setup.check else 0.0
         self._down_ms_max = DOWN_MS_MAX + (plan.check_fall + 1) * round_ms
         self._down_since = self._loop_since = inf
         self._restarted_at = dict.fromkeys(ids, 0.0)
@@ -64,7 +75,7 @@ class JobTrial(JobCluster):
         for id in ids:
             while any(id in each.raft.policy.excluded for each in self.simulation.running()):
                 self.ask(DrainRequest(1, id, False))
-                self.watch(LOOK_EVERY_MS)
+                self.watch(POLL_INTERVAL_MS)
         self.restart_leader()
         self.expect_ok()
         without_job = {*setup.without_script, *(setup.without_address if setup.has_address else ())}
@@ -108,16 +119,17 @@ class JobTrial(JobCluster):
 
     def restart_leader(self, *, is_killed: bool = False) -> None:
         """Restart the process of the leader, and wait until it runs again."""
-        since = self.context.now - LOOK_EVERY_MS
+        since = self.context.now - POLL_INTERVAL_MS
         for leader in list(self.simulation.leaders()):
             (leader.node.kill if is_killed else leader.stop)()
             while leader.node.process in (leader, None):
                 self._restarted_at[leader.id] = self.context.now
                 self._forget_crashes(0 if len(self.context.ids) == 1 else since)
-                self.watch(LOOK_EVERY_MS)
-            self._forget_crashes(since)  # The script may have crashed just after its node had died.
+                self.watch(POLL_INTERVAL_MS)
+            self._forget_crashes(since)  # The job may have crashed just after its node had exited.
 
     def _disturb(self) -> None:
+        """Transfer leadership, or drain, stop, kill or partition the leader."""
         leader = next((each.id for each in self.simulation.leaders()), self.context.ids[0])
         match self._random.choice(("transfer", "transfer", "drain", "stop", "kill", "cut")):
             case "transfer":
@@ -126,7 +138,7 @@ class JobTrial(JobCluster):
                 self.ask(DrainRequest(1, leader, True))
             case "cut":
                 restore = self.context.network.cut(between([leader], (id for id in self.context.ids if id != leader)))
-                since = self.context.now - LOOK_EVERY_MS
+                since = self.context.now - POLL_INTERVAL_MS
                 self.watch(self._random.uniform(1_000, 6_000))
                 self._forget_crashes(since)
                 restore()
@@ -134,23 +146,24 @@ class JobTrial(JobCluster):
                 self.restart_leader(is_killed=how == "kill")
 
     def _forget_crashes(self, since: float) -> None:
-        """Excuse the verdict for the crashes that a lost leader may have told no other node."""
+        """Ignore the crashes from `since` on, because a lost leader may not have reported them to any other node."""
         for run in self.service.runs:
             run.has_crashed &= run.ended_at < since
 
     # -- the properties ------------------------------------------------------------------------------------------------
 
     def watch(self, span_ms: float) -> list[Verdict]:
-        """Let time pass, and check Truth (V1) at each look; return the verdicts."""
+        """Let time pass, check the verdict at each poll (V1), and return the verdicts."""
         verdicts = []
         until = self.context.now + span_ms
         while self.context.now < until:
-            self.simulation.run_for(LOOK_EVERY_MS)
+            self.simulation.run_for(POLL_INTERVAL_MS)
             verdicts.append(self._judge(self.statuses()))
             self._check_truth(verdicts[-1])
         return verdicts
 
     def _check_truth(self, verdict: Verdict) -> None:
+        """Raise `Violation` if the verdict is OK in spite of an outage, a crash loop or a missing program."""
         now = self.context.now
         service = self.service
         self.context.checker.checked["V1"] += 1
@@ -158,7 +171,7 @@ class JobTrial(JobCluster):
         has_stand_in = service.setup.has_address and any(
             each.scripts.serving_term and each.id in service.setup.without_address for each in self.simulation.running()
         )
-        if service.has_served(now - LOOK_EVERY_MS, now) or (has_stand_in and verdict.level is not Level.OK):
+        if service.has_served(now - POLL_INTERVAL_MS, now) or (has_stand_in and verdict.level is not Level.OK):
             self._down_since = inf
         elif verdict.serves:
             # Nodes keep an outage in memory, so the restart of all of them counts as a new start.
@@ -195,7 +208,7 @@ class JobTrial(JobCluster):
         until = self.context.now + RECOVERY_MS_MAX
         well_since = inf
         while self.context.now < well_since + STEADY_MS:
-            verdict = self.watch(LOOK_EVERY_MS)[-1]
+            verdict = self.watch(POLL_INTERVAL_MS)[-1]
             now = self.context.now
             is_up = self.service.has_served(now, now)
             well_since = min(well_since, now) if is_up and verdict.level is level else inf

@@ -9,6 +9,7 @@ Reading order
 
 1. `calls` draws commands and queries, with `values` for the annotations of their arguments, and `patterns` for strings.
 2. `steps` carries out one call, and counts how calls have ended.
-3. `twin` is a process that carries out calls in given `circumstances`; `memory` shows its variables.
+3. `twin` is a process that carries out calls, with the clock, random numbers and hashes that `circumstances` sets.
+   `memory` shows the variables of its machine.
 4. `trial` compares twins, and says what it has found.
 """

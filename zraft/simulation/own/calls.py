@@ -1,8 +1,9 @@
-"""The calls of a user's machine: draws them, and puts them and their answers into words.
+"""Draws the calls of a user's state machine, and formats them and their answers for messages.
 
-A class with four methods supplies its own, see `zraft.simulation.machines`. For a `Replicated` class they are drawn
-from the annotations. If it has a method ``simulated_calls(random) -> list[tuple[str, dict]]``, half of them come from
-there: each is the name of a command or query, and its arguments.
+There are two kinds of machines. A plain one implements `StateMachine` (``apply``, ``query``, ``snapshot`` and
+``restore``), and supplies its own calls; see `zraft.simulation.machines`. For a `Replicated` class, calls are drawn
+from the annotations. If that class has a method ``simulated_calls(random) -> list[tuple[str, dict]]``, half of the
+calls come from there: each is the name of a command or query, and its arguments.
 """
 
 from random import Random
@@ -21,7 +22,7 @@ from zraft.simulation.timeline import chance
 
 BATCH_MAX = 3
 WEIGHTS = (1, 3, 9)
-"""Each simulation gives each method one of these, so a queue grows in some and is empty in others."""
+"""How often a method is called. Each simulation draws a weight per method, so a queue grows in some runs only."""
 
 
 def calls_of(machine: StateMachine) -> "Calls":
@@ -30,7 +31,7 @@ def calls_of(machine: StateMachine) -> "Calls":
 
 
 class Calls:
-    """The calls of a class with four methods."""
+    """The calls of a plain `StateMachine`, whose commands and queries are bytes."""
 
     fix = (
         "give the class a method simulated_commands(self, random) that returns a list of commands, as bytes, "
@@ -103,6 +104,7 @@ class AnnotatedCalls(Calls):
         return self._requests(random, is_command=False)
 
     def _requests(self, random: Random, *, is_command: bool) -> list[bytes]:
+        """Return some commands or queries: those that the class supplies, or ones drawn from the annotations."""
         self._weights = self._weights or {name: random.choice(WEIGHTS) for name in self._methods}
         methods = [each for each in self._methods.values() if each.is_command == is_command]
         if not methods:
@@ -114,6 +116,7 @@ class AnnotatedCalls(Calls):
         return [request for each in chosen if (request := self._draw(each, random))]
 
     def _supplied(self, random: Random) -> list[tuple[Method, bytes]]:
+        """Return the calls from ``simulated_calls``, encoded; raise `ConfigError` if they are invalid."""
         assert self._supply is not None, "the class supplies calls"
         given = self._supply(random)
         try:
@@ -127,7 +130,7 @@ class AnnotatedCalls(Calls):
             ) from error
 
     def _draw(self, method: Method, random: Random) -> bytes:
-        """Return a request that the annotations allow; nothing if none is found."""
+        """Return a request that the annotations allow; empty bytes if none is found."""
         for _ in range(TRIES_MAX):
             given = [name for name in method.annotations if name in method.required or chance(random, 0.5)]
             try:
@@ -144,7 +147,7 @@ class AnnotatedCalls(Calls):
         self._values.learn(self.result(request, answer))
 
     def name(self, request: bytes, *, is_command: bool) -> str:
-        """Return the name of the method that is called; empty if the request is none."""
+        """Return the name of the method that is called; empty for an empty request."""
         return decode_request(request).method if request else ""
 
     def text(self, request: bytes, *, is_command: bool) -> str:

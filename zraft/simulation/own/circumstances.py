@@ -1,7 +1,7 @@
 """What differs between real nodes, and must not matter to a state machine: clocks, random numbers, hashes.
 
-A twin has these under control, so a trial gives the same result each time. The functions here change the standard
-library for the whole process: only a twin may call them.
+A *twin* is a child process that runs a user's machine with fixed values for all of these, so that a test gives the same
+result each time. The functions here patch the standard library for the whole process, so only a twin may call them.
 """
 
 import gc
@@ -17,8 +17,10 @@ from typing import Any
 import msgspec
 
 CLOCKS = ((1_942_235_267.654321, 0.001), (1.25, 0.37))
-"""The start of each clock, and by how much it advances when it is read. They differ in every part of a date, and the
-numbers and dates that are drawn as arguments lie between them."""
+"""Two fake clocks, each as its start time and the seconds by which it advances at each reading.
+
+Their dates differ in every part, and the numbers and dates that are drawn as arguments lie between them.
+"""
 _REPLACED: list[object] = []
 """Keeps replaced methods alive: code that has run already may still point to them."""
 
@@ -63,7 +65,8 @@ def _with_default(function: Callable[..., Any], position: int, default: Callable
 
 
 def _set_class_method(kind: type, name: str, function: Callable[..., Any]) -> None:
-    """Replace a method of a built-in class. A subclass in its place would be a type that msgspec cannot store."""
+    """Replace a method of a built-in class in place, because msgspec could not store instances of a subclass."""
+    # `vars` gives a read-only proxy; the garbage collector reveals the dictionary behind it.
     (attributes,) = gc.get_referents(vars(kind))
     _REPLACED.append(attributes[name])
     attributes[name] = classmethod(function)

@@ -1,4 +1,7 @@
-"""Shows the variables in which a user's machine can keep something. They explain a difference, but never prove one."""
+"""Lists the variables in which a user's machine can keep state, with their values as text.
+
+They help to explain why two processes differ. They never prove a difference: only answers and snapshots do.
+"""
 
 import re
 import sys
@@ -11,18 +14,20 @@ from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.codec.sharing import size_of
 
 FIELD = "the field "
-"""How the name of a variable of the object itself begins."""
+"""The prefix of the names of the object's own variables, as opposed to those of its class or module."""
 _SHOWN_MAX = 100_000
+"""A variable that contains more values than this is shown only by their number."""
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")
 
 
 def memory_of(machine: StateMachine) -> dict[str, str]:
     """Return the variables of the object, its classes and their modules as text, by names that fit into a sentence."""
     variables = _variables(machine.state if isinstance(machine, Adapter) else machine)
-    return {name: _shown(value) for name, value in variables}
+    return {name: _as_text(value) for name, value in variables}
 
 
 def _variables(own: object) -> Iterator[tuple[str, object]]:
+    """Yield the name and value of each variable of an object, of the user's classes, and of their modules."""
     classes = [
         each for each in type(own).__mro__ if each.__module__.split(".")[0] not in ("builtins", "msgspec", "zraft")
     ]
@@ -36,12 +41,14 @@ def _variables(own: object) -> Iterator[tuple[str, object]]:
 
 
 def _data_in(holder: object) -> Iterator[tuple[str, object]]:
+    """Yield the attributes of a class or module, except functions, classes, modules and special names."""
     for name, value in list(vars(holder).items()):
         if not (name.startswith("__") or callable(value) or isinstance(value, ModuleType)):
             yield name, value
 
 
-def _shown(value: object) -> str:
+def _as_text(value: object) -> str:
+    """Return a value as text that is the same in every process: with sorted sets, and without memory addresses."""
     try:
         if isinstance(value, set | frozenset) and value:
             return "{" + ", ".join(sorted(map(repr, value))) + "}"

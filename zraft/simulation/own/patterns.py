@@ -1,4 +1,8 @@
-"""Draws strings for a regular expression, as in ``Annotated[str, Meta(pattern=...)]``."""
+"""Draws strings for a regular expression, as in ``Annotated[str, Meta(pattern=...)]``.
+
+It walks the tree of Python's own parser, `re._parser`. A pattern is a list of parts. Each part is a pair of an opcode,
+whose name is called `kind` here, and the opcode's argument, called `detail`.
+"""
 
 import re
 import string
@@ -7,7 +11,7 @@ from re import _parser  # type: ignore[attr-defined]
 from typing import Any
 
 _REPEATS_MAX = 3
-"""A part is repeated at most so many times more than it must be."""
+"""A part is repeated at most this many times more than its minimum."""
 _ALPHABET = string.ascii_letters + string.digits + string.punctuation + " "
 _CATEGORIES = {"DIGIT": r"\d", "NOT_DIGIT": r"\D", "WORD": r"\w", "NOT_WORD": r"\W", "SPACE": r"\s", "NOT_SPACE": r"\S"}
 
@@ -18,10 +22,12 @@ def matching(pattern: str, random: Random) -> str:
 
 
 def _sequence(parts: Any, random: Random) -> str:
+    """Draw a string for each of the parts, and join them."""
     return "".join(_part(kind.name, detail, random) for kind, detail in parts)
 
 
 def _part(kind: str, detail: Any, random: Random) -> str:
+    """Draw a string for one part: a repetition, an alternative, a group, a character class or a character."""
     if kind.endswith("_REPEAT"):
         least, most, parts = detail
         return "".join(_sequence(parts, random) for _ in range(random.randint(least, min(most, least + _REPEATS_MAX))))
@@ -36,6 +42,7 @@ def _part(kind: str, detail: Any, random: Random) -> str:
 
 
 def _characters(kind: str, detail: Any) -> str:
+    """Return characters that a part matches; empty for parts that match none, such as anchors."""
     match kind:
         case "LITERAL":
             return chr(detail)

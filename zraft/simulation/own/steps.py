@@ -1,4 +1,9 @@
-"""One call of a user's machine at its place in the log, how it has ended, and the counts of many."""
+"""Carries out one call of a user's state machine, and counts how the calls have ended.
+
+A *step* is one command or query at its place in the log. An exception that the class declares needs care: the machine
+returns it as an ordinary answer, so the step's `Outcome` is `ACCEPTED`. But the user's code has refused the call, so
+`is_refusal` returns True for it, and `CommandCounts` counts it as `REFUSED`.
+"""
 
 from collections.abc import Iterable
 from enum import StrEnum
@@ -29,21 +34,22 @@ class Ending(StrEnum):
     """How a call has ended."""
 
     ACCEPTED = "accepted"
+    """The machine returned an answer."""
     REFUSED = "refused"
-    """With `InvalidRequest`, or an exception that the class declares."""
+    """The machine rejected the call, for example with `InvalidRequest` or `StoreFull`."""
     RAISED = "raised"
-    """With any other exception."""
+    """The machine raised any other exception."""
 
 
 class Outcome(msgspec.Struct, frozen=True, array_like=True):
-    """What the machine has made of a step."""
+    """The result of a step."""
 
     ending: Ending
-    """An exception that the class declares is an answer, and so counts as accepted here."""
+    """How the call has ended. This is `ACCEPTED` for a declared exception, which only `is_refusal` detects."""
     answer: bytes
     """What the client is told, which must be equal on all nodes."""
     error: str = ""
-    """The exception with its text."""
+    """The type and text of the exception, if the ending is `RAISED`."""
     where: str = ""
     """File and line where it was raised."""
 
@@ -115,7 +121,7 @@ class CommandCounts(msgspec.Struct):
             self.exceptions.setdefault(key, example)
 
     def total(self, ending: str) -> int:
-        """Return how many commands have ended so."""
+        """Return how many commands have had this ending."""
         return sum(counts[ending] for counts in self.commands.values())
 
 

@@ -1,4 +1,7 @@
-"""Gives the same calls to twins, and says at which one they first differ, and why.
+"""Tests whether a user's state machine is deterministic, and explains the first difference that it finds.
+
+A *trial* gives the same calls (*steps*) to *twins*: child processes whose clocks, random numbers and string hashes
+differ. It also restarts a twin from snapshots, and runs two objects of the class in one process.
 
 Only answers and snapshots count, as between real nodes. So a class may read a clock for its log lines, or keep a cache.
 """
@@ -18,20 +21,22 @@ from zraft.simulation.own.twin import Done, Draw, Play, Twin
 from zraft.text import common_prefix, one_line
 
 RESTARTS = 12
-"""So many times a twin starts from a snapshot."""
+"""How many random points are chosen at which a twin restarts from a snapshot."""
 AFTER_RESTART = 60
-"""Steps that are compared after each of these."""
+"""How many steps are compared after each restart."""
 THOROUGH_RESTARTS = 100
+"""Replaces `RESTARTS` when the steps of a failed simulation are examined."""
 SHOWN_MAX = 70
 """Characters of a value that are shown."""
 VARIABLES_MAX = 3
+"""The most variables that one message names."""
 CAUSES = {
     "": "something that differs between processes, such as a Random() without a seed, id(), the process id or a file",
     "clock": "a clock, such as time.time() or datetime.now(); use {at}.time_ms, or pass the time as an argument",
     "randomness": "randomness, such as uuid4() or random; count in a field, or pass the value as an argument",
     "hashes": "the order of a set, or hash() of a string; use sorted(), or a dict in place of the set",
 }
-"""By the one of the `Circumstances` that makes the difference."""
+"""The explanation for each field of `Circumstances`. The empty key is for twins that differ in equal circumstances."""
 _HASH_SEEDS = (1 << 32) - 1
 
 
@@ -59,10 +64,12 @@ class Trial:
         self._calls = calls_of(self._machine)
         self.counts = CommandCounts()
         self._ours = Circumstances(0, 2 * seed, 2 * seed % _HASH_SEEDS)
+        """The circumstances of the first twin, which is the reference."""
         self._theirs = Circumstances(1, 2 * seed + 1, self._ours.hashes + 1)
+        """The circumstances of the second twin."""
         self._steps: list[Step] = []
         self._expected = Done()
-        """What the first twin has made of the steps."""
+        """The results of the first twin, with which all others are compared."""
 
     def run(self, steps: list[Step] | None = None) -> Finding | None:
         """Run random steps on twin processes, and return the first mistake found.
@@ -84,11 +91,11 @@ class Trial:
                 or self._forbidden_change(twin)
                 or self._other_circumstances(twin, other)
                 or self._restarted(twin, AFTER_RESTART if steps is None else len(steps))
-                or self._sharing(twin)
+                or self._shared_state(twin)
             )
 
     def _restarts(self, count: int) -> list[int]:
-        """Return after how many steps a twin restarts: soon, which is easy to follow, and anywhere."""
+        """Return the numbers of steps after which a twin restarts: early ones, for simple reports, and random ones."""
         numbers = range(len(self._steps) + 1)
         later = Random(self._seed).sample(numbers, min(count, len(numbers)))  # noqa: S311 - not for cryptography
         return sorted({*numbers[:3], *numbers[8:9], *later})
@@ -101,7 +108,7 @@ class Trial:
     # -- the checks ----------------------------------------------------------------------------------------------------
 
     def _missing_field(self) -> Finding | None:
-        """Find the use of an attribute for which the object of a `Replicated` class has no room."""
+        """Find a use of an attribute that a `Replicated` class has not declared as a field."""
         if not isinstance(self._machine, Adapter):
             return None
         sign = f"AttributeError: '{type(self._machine.state).__name__}' object "
@@ -112,7 +119,7 @@ class Trial:
         return None
 
     def _forbidden_change(self, twin: Twin) -> Finding | None:
-        """Find a query, or a command that is refused, after which the state is another one."""
+        """Find a query, or a refused command, that changes the state."""
         states = self._expected.states
         for number, (step, outcome) in enumerate(zip(self._steps, self._expected.outcomes, strict=True), 1):
             if states[number] == states[number - 1] or (step.is_command and not is_refusal(self._calls, step, outcome)):
@@ -128,6 +135,7 @@ class Trial:
         return None
 
     def _other_circumstances(self, twin: Twin, other: Twin) -> Finding | None:
+        """Find a step whose result differs on a twin with another clock, other random numbers and other hashes."""
         found = other.do(Play(self._steps))
         number = self._first_difference(found)
         if number is None:
@@ -139,7 +147,7 @@ class Trial:
         return Finding("I4", _sentences(text, fields, f"Likely cause: {cause}"))
 
     def _cause(self, job: Play) -> str:
-        """Change nothing, then one of the circumstances at a time, until that makes a difference."""
+        """Return the likely cause: repeat the job unchanged, then change one circumstance at a time."""
         for name, cause in CAUSES.items():
             changed = {name: getattr(self._theirs, name)} if name else {}
             with Twin(self._path, msgspec.structs.replace(self._ours, **changed)) as twin:
@@ -148,6 +156,7 @@ class Trial:
         return "more than one of a clock, randomness, and the order of a set"
 
     def _restarted(self, twin: Twin, compared: int) -> Finding | None:
+        """Find a difference within `compared` steps after a restart from a snapshot."""
         for start, snapshot in self._expected.snapshots.items():
             found = twin.do(Play(self._steps[start : start + compared], snapshot))
             if found.trouble and not found.states:
@@ -158,10 +167,11 @@ class Trial:
                 lost = _differences(before, after, "{} is {} before that restart, and {} after it")
                 other = f"one that has restarted from its snapshot {self._after(start)}"
                 text = self._difference(found, number, start, other)
-                return Finding("I16", _sentences(text, lost, f"Likely cause: {self._forgetting(lost)}"))
+                return Finding("I16", _sentences(text, lost, f"Likely cause: {self._snapshot_advice(lost)}"))
         return None
 
-    def _forgetting(self, lost: str) -> str:
+    def _snapshot_advice(self, lost: str) -> str:
+        """Return the likely cause of a difference after a restart. `lost` describes the variables that changed."""
         if not lost:
             return (
                 "the snapshot forgets something: a variable outside the object, or that two places hold the same object"
@@ -173,8 +183,8 @@ class Trial:
             " keep it in the object, and let snapshot() write it and restore() read it as it was"
         )
 
-    def _sharing(self, twin: Twin) -> Finding | None:
-        """Find what two objects of the class share. The nodes of a simulated cluster would trip over it."""
+    def _shared_state(self, twin: Twin) -> Finding | None:
+        """Find state that two objects of the class share. It would break a simulated cluster, which is one process."""
         found = twin.do(Play(self._steps, is_second=True))
         number = self._first_difference(found)
         if number is None:
@@ -195,6 +205,7 @@ class Trial:
         return start + len(found.outcomes) if found.trouble else None
 
     def _answers_differ(self, found: Done, number: int, start: int) -> bool:
+        """Return whether step `number` has another answer on a twin that began after `start` steps."""
         if number == start:
             return False
         step = self._steps[number - 1]
@@ -207,9 +218,10 @@ class Trial:
         # A query may return a set, in any order.
         return bool(self._calls.result(step.request, ours.answer) != self._calls.result(step.request, theirs.answer))
 
-    # -- words ---------------------------------------------------------------------------------------------------------
+    # -- messages ------------------------------------------------------------------------------------------------------
 
     def _difference(self, found: Done, number: int, start: int, other: str) -> str:
+        """Describe how a twin differs at step `number`. `other` is the phrase that names that twin."""
         if self._answers_differ(found, number, start):
             outcomes = self._expected.outcomes[number - 1], found.outcomes[number - 1 - start]
             ours, theirs = _contrast(*(self._answer(self._steps[number - 1], each) for each in outcomes))
@@ -222,7 +234,7 @@ class Trial:
         return Finding("I16", f"{self._when(number)} {found.trouble}")
 
     def _when(self, number: int) -> str:
-        """Return the last command of so many steps, for the beginning of a sentence."""
+        """Return a phrase such as "after put(1), command 3," for the last command among the first `number` steps."""
         while number and not self._steps[number - 1].is_command:
             number -= 1
         return f"after {self._call(number)}" if number else "before the first command,"
@@ -237,6 +249,7 @@ class Trial:
         return f"after command {count}" if (count := self._commands(number)) else "before the first command"
 
     def _commands(self, number: int) -> int:
+        """Return how many of the first `number` steps are commands."""
         return sum(step.is_command for step in self._steps[:number])
 
     def _answer(self, step: Step, outcome: Outcome) -> str:
@@ -246,7 +259,7 @@ class Trial:
 
 
 def _differences(one: dict[str, str], other: dict[str, str], form: str, *kinds: str) -> str:
-    """Return the variables that differ, each in this form; with `kinds`, those whose names begin so."""
+    """Describe each variable that differs, using `form`. `kinds` limits them to names with these prefixes."""
     names = [name for name in one | other if one.get(name) != other.get(name) and name.startswith(kinds or "")]
     texts = (form.format(name, *_contrast(one.get(name, "missing"), other.get(name, "missing"))) for name in names)
     return "; ".join(list(texts)[:VARIABLES_MAX])
@@ -257,10 +270,13 @@ def _contrast(one: str, other: str) -> tuple[str, str]:
     start = max(0, len(common_prefix(one, other)) - SHOWN_MAX // 2) if max(len(one), len(other)) > SHOWN_MAX else 0
 
     def part(text: str) -> str:
-        return "…" * bool(start) + text[start : start + SHOWN_MAX] + "…" * (len(text) > start + SHOWN_MAX)
+        prefix = "…" if start else ""
+        suffix = "…" if len(text) > start + SHOWN_MAX else ""
+        return prefix + text[start : start + SHOWN_MAX] + suffix
 
     return part(one), part(other)
 
 
 def _sentences(first: str, *others: str) -> str:
+    """Join the texts that are not empty as sentences, on one line."""
     return one_line(". ".join([first, *(each[0].upper() + each[1:] for each in others if each)]))

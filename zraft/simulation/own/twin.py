@@ -1,7 +1,7 @@
-"""A twin: a process that has imported a user's class in given circumstances, and carries out jobs with it.
+"""A *twin*: a child process that runs a user's state machine with a given clock, random numbers and hashes.
 
-Each job runs in a fork of that process. So it begins as a node does after its start: nothing of an earlier job is left
-in a class attribute or a module.
+The simulator sends it tasks (`Draw` or `Play`), and gets a `Done` for each. Each task runs in a fork of the twin. So it
+begins as a node does after its start: nothing of an earlier task is left in a class attribute or a module.
 """
 
 import os
@@ -38,25 +38,25 @@ _SESSIONS = 3
 
 
 class Draw(msgspec.Struct, tag=True):
-    """Job: draw steps, with the answers to earlier ones in view."""
+    """The task to draw random steps. Later steps reuse values from the answers to earlier ones."""
 
     seed: int
 
 
 class Play(msgspec.Struct, tag=True):
-    """Job: carry out steps."""
+    """The task to carry out given steps."""
 
     steps: list[Step]
     snapshot: list[bytes] | None = None
     """The snapshot to restore first."""
     keep: list[int] = []
-    """Return the snapshot after so many steps, for each of these numbers."""
+    """The numbers of steps after which a snapshot is kept for `Done.snapshots`."""
     is_second: bool = False
     """Whether another object of the class has carried out the steps before, in the same process."""
 
 
 class Done(msgspec.Struct):
-    """The result of a job, as far as it got."""
+    """The result of a task, as far as it got."""
 
     steps: list[Step] = []
     """The steps that were drawn."""
@@ -64,10 +64,11 @@ class Done(msgspec.Struct):
     states: list[bytes] = []
     """The digest of the snapshot before the first step, and after each."""
     snapshots: dict[int, list[bytes]] = {}
+    """The snapshots that `Play.keep` has asked for, by the number of steps before each."""
     memory: dict[str, str] = {}
     """The variables at the end."""
     trouble: str = ""
-    """Why the job has ended early."""
+    """Why the task ended early; empty if it did not."""
 
 
 class Twin:
@@ -102,7 +103,7 @@ class Twin:
         self._process.wait()
 
     def do(self, job: Draw | Play) -> Done:
-        """Carry out a job."""
+        """Have the process carry out a task, and return the result."""
         try:
             self._connection.send_bytes(msgspec.msgpack.encode(job))
             return msgspec.msgpack.decode(self._connection.recv_bytes(), type=Done)
@@ -114,10 +115,11 @@ class Twin:
 
 
 def _serve(connection: Connection) -> None:
+    """Run the twin's main loop: set the circumstances, import the class, and fork for each task."""
     path, circumstances = msgspec.msgpack.decode(connection.recv_bytes(), type=tuple[str, Circumstances])
     set_clock(circumstances.clock)
     set_randomness(circumstances.randomness)
-    with suppress(ConfigError):  # Each job reports it.
+    with suppress(ConfigError):  # Each task reports it.
         create_own_machine(path)  # For the import.
     decode = msgspec.msgpack.Decoder(Draw | Play).decode
     while True:
@@ -130,6 +132,7 @@ def _serve(connection: Connection) -> None:
 
 
 def _answer(connection: Connection, path: str, job: Draw | Play) -> NoReturn:
+    """Carry out a task in the forked process, send the result, and exit."""
     try:
         connection.send_bytes(msgspec.msgpack.encode(_carry_out(path, job)))
         os._exit(0)
@@ -200,6 +203,7 @@ def _play(path: str, job: Play, done: Done) -> None:
 
 
 def _note_state(machine: StateMachine, job: Play, done: Done) -> None:
+    """Add the digest of the machine's snapshot to `done`, and the snapshot itself if it was asked for."""
     snapshot = list(chunks.chunks_of(USER_MACHINE, machine))
     done.states.append(digest_of(snapshot))
     if len(done.outcomes) in job.keep:

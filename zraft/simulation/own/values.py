@@ -1,4 +1,8 @@
-"""Draws values for type annotations, from small pools and from earlier calls, so that calls meet each other."""
+"""Draws random values for type annotations.
+
+Values come from small pools, or from earlier calls and their answers. So different calls often use the same key or id,
+and affect each other. A `kind` is a type as `msgspec.inspect` describes it.
+"""
 
 import dataclasses
 import re
@@ -38,6 +42,7 @@ _POOLS: dict[type, tuple[Any, ...]] = {
 }
 _RECORDS = (types.StructType, types.DataclassType, types.TypedDictType, types.NamedTupleType)
 _LEARNED: dict[type, type] = {types.IntType: int, types.StrType: str, types.BytesType: bytes, types.UUIDType: UUID}
+"""The kinds whose earlier values are used again, each with its Python type."""
 _IDENTIFIER = re.compile(r"(^|_)(id|key|token|ticket|handle|lease|receipt)s?$")
 SMALL_MAX = 100
 """The largest number and the longest string that is used again. Otherwise a sum that is added to itself would soon
@@ -49,7 +54,7 @@ DEPTH_MAX = 4
 """From this depth on, values are as small as their types allow."""
 TRIES_MAX = 20
 _LOOKED_AT_MAX = 2_000
-"""How much of a value is learned. Its shared objects may have countless paths."""
+"""The most parts of a value that `learn` visits. With shared objects, there could be countless paths to visit."""
 
 
 class Values:
@@ -96,12 +101,14 @@ class Values:
         return _plain(kind, random)
 
     def _fitting(self, kind: types.Type, name: str) -> list[Any]:
+        """Return the remembered values that are valid for an argument of this kind and name."""
         seen = self._seen.get(_LEARNED.get(type(kind), object), ())
         if isinstance(kind, types.IntType) and not _IDENTIFIER.search(name):
             return [each for each in seen if abs(each) <= SMALL_MAX and _fits(each, kind)]
         return [each for each in seen if _fits(each, kind)]
 
     def _record(self, kind: Any, random: Random, depth: int) -> Any:
+        """Draw a struct, dataclass or similar record. Optional fields are sometimes left out."""
         fields = [each for each in kind.fields if each.required or (depth < DEPTH_MAX and chance(random, 0.7))]
         if dataclasses.is_dataclass(kind.cls):
             computed = {each.name for each in dataclasses.fields(kind.cls) if not each.init}
@@ -111,10 +118,12 @@ class Values:
             return models.validated(
                 kind.cls, drawn["root"] if getattr(kind.cls, "__pydantic_root_model__", False) else drawn
             )
-        is_of_attrs = hasattr(kind.cls, "__attrs_attrs__")
-        return kind.cls(**{name.lstrip("_" * is_of_attrs): value for name, value in drawn.items()})
+        # The constructor of an attrs class takes private fields without their underscore.
+        private_prefix = "_" if hasattr(kind.cls, "__attrs_attrs__") else ""
+        return kind.cls(**{name.lstrip(private_prefix): value for name, value in drawn.items()})
 
     def _collection(self, kind: Any, name: str, random: Random, depth: int) -> Any:
+        """Draw a tuple, dictionary, list or set. A set is returned as a tuple."""
         if isinstance(kind, types.TupleType):
             return tuple(self.draw(each, name, random, depth) for each in kind.item_types)
         least = kind.min_length or 0
@@ -127,6 +136,7 @@ class Values:
 
 
 def _parts(value: Any) -> list[Any]:
+    """Return the keys, items or fields that a value contains directly."""
     if isinstance(value, dict):
         return [each for pair in value.items() for each in pair]
     if isinstance(value, list | tuple | OrderedSet):
@@ -136,6 +146,7 @@ def _parts(value: Any) -> list[Any]:
 
 
 def _plain(kind: Any, random: Random) -> Any:
+    """Draw a value of a kind that has no parts."""
     if isinstance(kind, types.IntType | types.FloatType):
         return _number(kind, random)
     if isinstance(kind, types.StrType):
@@ -175,6 +186,7 @@ def _text(kind: types.StrType, random: Random) -> str:
 
 
 def _length(wanted: int, kind: Any) -> int:
+    """Return `wanted`, limited to the lengths that the kind allows."""
     return min(max(wanted, kind.min_length or 0), wanted if kind.max_length is None else kind.max_length)
 
 

@@ -51,7 +51,11 @@ class CopyChecker:
             self._given_up.add(target)
 
     def _is_waited_out(self, node: NodeId, term: Term) -> bool:
-        """Return whether only time protects against the service of `node`, so that only I23 applies."""
+        """Return whether a leader may start after the lease wait alone, although the service may be up on `node`.
+
+        That is so if a host lacks the hook, if the hook has failed with ``wait``, or if the node was removed. Then only
+        I23 applies.
+        """
         if self._setup.without_hook is not None or node in self._given_up:
             return True
         changes = (each for each in self._context.committed if each.kind == EntryKind.MEMBERSHIP and each.term >= term)
@@ -59,7 +63,7 @@ class CopyChecker:
 
 
 class TargetChecker:
-    """Checks each run of the hook that one process orders (I37). Times are by the host's clock."""
+    """Checks each run of the power-off hook that one process orders (I37). Times are by the host's clock."""
 
     def __init__(self, context: Context, setup: Setup, node: NodeId) -> None:
         self._context = context
@@ -69,6 +73,7 @@ class TargetChecker:
         self._without_hook: set[NodeId] = set()
         """The nodes that lack the hook, and have sent this process a report."""
         self._elected: tuple[Term, float] = (0, inf)
+        """The last term that this process has won, and when."""
         self._ordered_at = -inf
         """When this process has last ordered the hook."""
 
@@ -92,6 +97,7 @@ class TargetChecker:
         self._ordered_at = now_ms
 
     def _objection(self, target: NodeId, term: Term, applied: Index, now_ms: float) -> str:
+        """Return why the hook must not run against `target` now; empty if it may."""
         if term != self._elected[0]:
             return "has not won that term"
         holder = self._last_holder(applied)
@@ -105,6 +111,7 @@ class TargetChecker:
         return ""
 
     def _last_holder(self, applied: Index) -> NodeId | None:
+        """Return the last lease holder in the log, up to the index `applied`."""
         for entry in reversed(self._context.committed[:applied]):
             if entry.kind == EntryKind.SCRIPT_LEASE and isinstance(lease := read_entry(entry.data), ScriptLease):
                 return lease.node

@@ -13,8 +13,8 @@ from zraft.simulation.power_off.host import PowerOffProcess
 from zraft.simulation.power_off.setup import Setup
 from zraft.simulation.timeline import chance
 
-CALMER = 8
-"""The seed's own faults are so many times rarer than in the first cluster, so that the job gets to run."""
+FAULT_INTERVAL_FACTOR = 8
+"""The seed's own faults are this many times rarer than in the first cluster, so that the job gets to run."""
 HOST_FAULT_TIMEOUTS = {"suspend": 20, "isolate": 25, "lose_all": 40, "kill": 40, "clean_stop": 40, "transfer": 30}
 """The mean time between two faults of each kind that every such cluster has, in election timeouts."""
 NODES_MIN = 3
@@ -50,7 +50,7 @@ def _power_off_plan(plan: Plan) -> Plan:
     """Return a plan with a pair of hooks, fewer of the same faults, and frequent faults of hosts."""
     left_out = (*LASTING_FAULTS, *COPY_FAULTS)
     faults = {
-        kind: rate * CALMER if kind in FAULTS and kind not in MESSAGE_FAULTS else rate
+        kind: rate * FAULT_INTERVAL_FACTOR if kind in FAULTS and kind not in MESSAGE_FAULTS else rate
         for kind, rate in plan.faults.items()
         if kind not in left_out
     }

@@ -1,4 +1,4 @@
-"""Faults that often hit the last holder of the script lease, and last until the power-off hook is due."""
+"""Faults that often hit the last lease holder, and last until the power-off hook is due."""
 
 from random import Random
 
@@ -8,9 +8,9 @@ from zraft.simulation.node import SimulatedNode
 from zraft.simulation.timeline import chance
 
 HOLDER_SHARE = 0.6
-"""The share of the faults of one host that aim at the holder."""
+"""The share of the faults of one host that aim at the lease holder."""
 LONGER = 3
-"""Faults last so many times as long as in the first cluster."""
+"""Faults last this many times as long as in the first cluster."""
 
 
 class HolderNemesis(Nemesis):

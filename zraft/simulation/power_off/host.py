@@ -42,6 +42,7 @@ class PowerOffGuard(SimulatedGuard):
         super().tell(order)
 
     def _power_off_ordered(self, order: RunOrder) -> None:
+        """Check the order, and count the run as failed unless it or a later one succeeds within the lease wait."""
         self.on_power_off_order(order)
 
         def give_up() -> None:
@@ -65,6 +66,7 @@ class PowerOffGuard(SimulatedGuard):
             super()._play(order)
 
     def _play_power_off(self, order: RunOrder) -> None:
+        """Schedule what the power-off hook does: it turns its target off and succeeds, or it hangs, or it fails."""
         random = self._random
         runs_ms = log_uniform(random, 5, self.setup.timeout_ms)
         if not self._happens(self.setup.failure_share):
@@ -77,6 +79,7 @@ class PowerOffGuard(SimulatedGuard):
             self._after(runs_ms, lambda: self._exit_power_off(order, 1))
 
     def _switch(self, order: RunOrder, *, is_queued: bool) -> None:
+        """Turn the target off if the hook still runs. A queued request takes effect even if it does not."""
         if self._runs(order) or (is_queued and not self._context.healed):
             self.hardware.turn_off(_target(order))
 
@@ -87,7 +90,7 @@ class PowerOffGuard(SimulatedGuard):
         return self._queue.active is order and not self._ending and not self._killed
 
     def _fails(self, order: RunOrder) -> bool:
-        """Return whether a script fails. A broken follower hook would block the job, so the operator repairs it."""
+        """Return whether a hook fails. A broken follower hook would block the job, so the operator repairs it."""
         if order["event"] != "follower":
             return super()._fails(order)
         if self._context.healed:
@@ -99,7 +102,7 @@ class PowerOffGuard(SimulatedGuard):
         return super()._fails(order)
 
     def _begin_long_stop(self, stop_grace_ms: int) -> None:
-        """Kill the active script. The job has no stop grace here, so the node orders this only for other hooks."""
+        """Kill the active hook. The job has no stop grace here, so the node orders this only for other hooks."""
         self._end(self._queue.active, FINISH, stop_grace_ms)
 
     def _ended(self, order: RunOrder, why: str, exit_code: int | None) -> object:
@@ -121,6 +124,7 @@ class PowerOffGuard(SimulatedGuard):
             self._context.hits["power_off_killed"] += 1
 
     def _happens(self, share: float) -> bool:
+        """Return True with the probability `share`, until the faults have ended."""
         return not self._context.healed and chance(self._random, share)
 
 

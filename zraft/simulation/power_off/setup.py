@@ -17,13 +17,14 @@ class Setup(NamedTuple):
     failure_share: float
     """The share of the runs of the hook that fail or hang, until the faults end."""
     timeout_ms: int
+    """The timeout of the power-off hook."""
     follower_timeout_ms: int
-    """Most of the lease wait, if it is long."""
+    """The timeout of the follower hook. A long one makes up most of the lease wait."""
     without_hook: NodeId | None
     """The node that lacks the hook, as during a rollout."""
 
     def hook_settings(self, node: NodeId, plan: Plan) -> HookSettings:
-        """Return the script settings of a node."""
+        """Return the hook settings of a node."""
         settings = hook_settings(node, plan)
         programs = dict(settings.programs)
         programs["follower"] = replace(programs["follower"], timeout_ms=self.follower_timeout_ms)
@@ -32,5 +33,5 @@ class Setup(NamedTuple):
         return replace(settings, programs=programs, must_power_off=self.blocks)
 
     def lease_wait_ms(self, plan: Plan) -> int:
-        """Return the lease wait, without the allowance for clock drift."""
+        """Return how long a new leader waits for an old lease to expire, without the allowance for clock drift."""
         return self.hook_settings("n1", plan).handover_ms
