@@ -8,6 +8,7 @@ import yaml
 from zraft import config
 from zraft.config.edit import UnusualLayout, with_option
 from zraft.config.job.definition import Job
+from zraft.config.job.edit import JobEdit
 from zraft.config.job.hook_list import with_scripts
 from zraft.config.loading import load_file_alone
 from zraft.config.upoptions import Step
@@ -99,3 +100,17 @@ def test_empty_file_gets_the_program(tmp_path: Path, text: str) -> None:
     assert save_flags(file, {"hooks.leader": "/new", "hooks.leader.mode": "service"})
     assert yaml.safe_load(file.read_bytes()) == {"hooks": {"leader": {"run": "/new", "mode": "service"}}}
     assert file.read_text(encoding="utf-8").startswith(text)
+
+
+def test_command_behind_floating_ips_removes_only_the_short_limits(tmp_path: Path) -> None:
+    file = tmp_path / "cluster.yaml"
+    text = NODES + "hooks:\n  grace_ms: 200\n  yield_after_ms: 900\n"
+    before = JobEdit(floating_ips=("192.0.2.9/24",)).apply(Job.of(load_file_alone(str(file), text).hooks))
+    after = JobEdit(leader=Path("/new")).apply(before)
+    hooks = yaml.safe_load(with_scripts(text, before, after, file))["hooks"]
+    assert "grace_ms" not in hooks
+    assert hooks["yield_after_ms"] == 900
+
+
+def test_option_follows_a_key_without_a_value_in_flow_style() -> None:
+    assert with_option("hooks: {stop: }\n", "hooks", "leader", "/new") == 'hooks: {stop: , leader: "/new" }\n'

@@ -1,4 +1,4 @@
-"""Gives the file of a client other public keys of its cluster, and leaves the rest of its text as it is."""
+"""Updates the cluster's public keys in a client's configuration file, and leaves the rest of its text as it is."""
 
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,6 +1,9 @@
 """Changes single values in the text of a configuration file. All comments, and the layout of all other keys, stay.
 
-Each change is checked against the same change of the parsed file. A layout that defeats it raises `UnusualLayout`.
+A `Place` is the path to a value, such as ``("hooks", "leader")``. Each change is made twice: in the text, and in the
+parsed document. If the new text does not parse to the new document, the change raises `UnusualLayout`.
+
+YAML has two styles: *flow* style has brackets and commas, and *block* style has one entry in each line.
 """
 
 import json
@@ -81,6 +84,7 @@ def keep_copy(file: Path) -> Path:
 
 
 def _parent(document: Any, place: Place) -> Any:
+    """Return the map or list that holds a place, and create the maps that are missing on the way."""
     for step in place[:-1]:
         if isinstance(document, dict) and document.get(step) is None:
             document[step] = {}
@@ -89,6 +93,7 @@ def _parent(document: Any, place: Place) -> Any:
 
 
 def _checked(text: str, wanted: Any, place: Place) -> str:
+    """Return the text if it parses to `wanted`; else raise `UnusualLayout`."""
     found = read(text)
     if found.mistakes or found.value != wanted:
         raise UnusualLayout(place)
@@ -96,7 +101,7 @@ def _checked(text: str, wanted: Any, place: Place) -> str:
 
 
 class _Source:
-    """A text, and how far a place exists in it."""
+    """The text of a file, prepared for one change at a place. The end of the path to that place may not exist yet."""
 
     def __init__(self, text: str, place: Place) -> None:
         self._text = text
@@ -108,15 +113,20 @@ class _Source:
         self._masked = self._mask(root)
         """The text with an x for each character of a scalar; so each # begins a comment."""
         self._syntax = _COMMENT.sub(lambda comment: " " * len(comment[0]), self._masked)
+        """The masked text with blanks in place of its comments, so that a search finds only YAML's punctuation."""
         self._parent: Any = None
         self._key: Any = None
         self._node: Any = root
         """The deepest node on the way to the place, with its `_parent` and its `_key` in that."""
         self._missing = place
+        """The steps of the place that lie below `_node`, and do not exist yet."""
         while self._missing and (found := _child(self._node, self._missing[0])):
-            self._parent, (self._key, self._node), self._missing = self._node, found, self._missing[1:]
+            self._parent = self._node
+            self._key, self._node = found
+            self._missing = self._missing[1:]
 
     def set(self, value: Any) -> str:
+        """Return the text with this value at the place."""
         node = self._node
         for step in reversed(self._missing):
             value = {step: value} if isinstance(step, str) else [value]
@@ -129,6 +139,7 @@ class _Source:
         return self._replace(self._key.end_mark.index, self._end(node), f": {in_one_line(value)}")
 
     def remove(self) -> str:
+        """Return the text without the entry at the place, its dash or comma, and its line if that becomes empty."""
         begin = (self._key or self._node).start_mark.index
         end = self._end(self._node)
         if not self._parent.flow_style:
@@ -145,12 +156,14 @@ class _Source:
         return self._replace(begin, end, "")
 
     def _add(self, entry: Any) -> str:
-        """Add the only entry of a map or list to the node."""
+        """Return the text with a new entry at the end of `_node`. `entry` is a map or list with just that entry."""
         node = self._node
         if getattr(node, "flow_style", False):
             at = self._end(_children(node)[-1]) if node.value else node.start_mark.index + 1
-            gap = " " * self._text.endswith(":", 0, at)  # After a key without a value.
-            return self._replace(at, at, f"{gap}{', ' * bool(node.value)}{in_one_line(entry)[1:-1]}")
+            gap = " " if self._text.endswith(":", 0, at) else ""  # After a key without a value.
+            comma = ", " if node.value else ""
+            without_brackets = in_one_line(entry)[1:-1]
+            return self._replace(at, at, f"{gap}{comma}{without_brackets}")
         if isinstance(node, yaml.SequenceNode):
             dash = self._syntax.rindex("-", 0, node.value[0].start_mark.index)
             return self._insert(
@@ -159,12 +172,13 @@ class _Source:
         column = node.start_mark.column if isinstance(node, yaml.MappingNode) else 0
         if self._parent is not None or column or "\n..." in self._syntax:
             return self._insert(self._line_end(self._end(node)), _block(entry), column)
-        # The file of a run directory has the heading as a comment, above commented examples.
+        # A generated file ends with the section's heading as a comment, above commented examples. Use that place.
         if heading := re.search(rf"^# {self._missing[0]}:(?=(\r?\n(#[^\r\n]*)?)*\Z)", self._text, re.MULTILINE):
             return self._text[: heading.start()] + self._newline.join(_block(entry)) + self._text[heading.end() :]
         return self._newline.join([self._text.removesuffix(self._newline), *_block(entry), ""])
 
     def _insert(self, at: int, lines: list[str], column: int) -> str:
+        """Return the text with these lines, indented to `column`, after the line that ends at `at`."""
         return self._text[:at] + "".join(f"{self._newline}{' ' * column}{line}" for line in lines) + self._text[at:]
 
     def _replace(self, begin: int, end: int, new: str) -> str:
@@ -192,6 +206,7 @@ class _Source:
         return begin + len(self._text[begin : node.end_mark.index].rstrip())
 
     def _line_start(self, at: int) -> int:
+        """Return where the line with this position starts. A byte order mark is no part of the first line."""
         return self._text.rfind("\n", 0, at) + 1 or int(self._text.startswith("\ufeff"))
 
     def _line_end(self, at: int) -> int:
@@ -199,6 +214,7 @@ class _Source:
 
 
 def _child(node: yaml.Node | None, step: str | int) -> tuple[yaml.Node | None, yaml.Node] | None:
+    """Return the key and the value at one step below a node; None if there are none. A list item has no key."""
     if isinstance(node, yaml.MappingNode):
         return next((pair for pair in node.value if pair[0].value == step), None)
     is_there = isinstance(node, yaml.SequenceNode) and int(step) < len(node.value)
@@ -231,6 +247,7 @@ def in_one_line(value: Any) -> str:
 
 
 def _block(pairs: dict[str, Any]) -> list[str]:
+    """Return the lines of a map in block style."""
     lines = []
     for key, value in pairs.items():
         if isinstance(value, dict):

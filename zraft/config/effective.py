@@ -31,7 +31,7 @@ class Setting(msgspec.Struct, frozen=True, array_like=True):
     origin: str = DEFAULT
     """``FILE:LINE``, a variable, a flag, or a default."""
     checksum: str = ""
-    """Stands for the values of a script's variables."""
+    """A checksum in place of the values of a hook's variables, which may be secrets."""
 
     @property
     def is_from_file(self) -> bool:
@@ -65,16 +65,17 @@ class Report(msgspec.Struct, frozen=True):
     settings: dict[str, Setting]
     is_supervised: bool = False
     advice: str = ""
-    """For ``zraft hooks check``: how long the next leader waits for a stop script after the leader script's exit."""
+    """For ``zraft hooks check``: how long the next leader waits for the cleanup after the leader hook's exit."""
     script_pid: int | None = None
+    """The process of the job."""
     script_lines: tuple[str, ...] = ()
-    """The process of the leader script, and the last output of its newest run."""
+    """The last output of the job's newest run."""
     path_checksum: int | None = None
-    """Stands for the job's saved PATH when the node started; None if that is unknown."""
+    """A checksum of the job's saved PATH when the node started; None if that is unknown."""
     release: str | None = None
     """The name of the directory to which the job's link points; None without a link, and from a version up to 0.16."""
     debts_at_start: tuple[dict[str, Any], ...] = ()
-    """Each `zraft.hooks.deciding.debts.Debt` that the node's earlier processes have left; empty up to 0.17."""
+    """The cleanups that earlier processes have left pending, as `zraft.hooks.deciding.debts.Debt`; empty up to 0.17."""
 
 
 def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting]:
@@ -121,6 +122,7 @@ def shared_sections(config: Config) -> dict[str, dict[str, Any]]:
 
 
 def _lines(config: Config) -> Mapping[Place, int]:
+    """Return the line of each value in the configuration's file; empty without a file."""
     is_file = bool(config.path) and Path(config.path).is_file()
     return read(read_text(Path(config.path), "the configuration")).lines if is_file else {}
 
@@ -145,6 +147,7 @@ def _values(config: Config, node: NodeId | None) -> Iterator[tuple[str, Place, A
 
 
 def _program_values(event: str, program: HookProgram | HookCheck | None) -> Iterator[tuple[str, Place, Any]]:
+    """Yield the same as `_values` for a hook or the health check, except for ``on_failure``."""
     yield f"hooks.{event}.run", ("hooks", event), program and program.run
     for name in () if program is None else program.__struct_fields__[1:]:
         if name != "on_failure" and (event == "leader" or name not in ("mode", "on_success")):
@@ -152,9 +155,9 @@ def _program_values(event: str, program: HookProgram | HookCheck | None) -> Iter
 
 
 def _override(config: Config, key: str) -> str | None:
-    """Return what has set a key in place of the file."""
-    wider = (key.removesuffix(".run"), f"{key.rpartition('.')[0]}.*", key.partition(".")[0])
-    return next((config.origins[each] for each in wider if each in config.origins), None)
+    """Return the variable or flag that has set a key, or all of its hook or section; None if there is none."""
+    covering_keys = (key.removesuffix(".run"), f"{key.rpartition('.')[0]}.*", key.partition(".")[0])
+    return next((config.origins[each] for each in covering_keys if each in config.origins), None)
 
 
 def _shown(key: str, value: Any) -> tuple[Any, str]:

@@ -24,7 +24,7 @@ _TCP = re.compile(
 )
 _LISTENER = re.compile(r"(?P<host>\*|[0-9.]+|\[[0-9A-Fa-f:.]+(?:%[A-Za-z0-9._-]+)?\])(?::(?P<port>[0-9]{1,5}))?")
 _HOST_NAME = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?)*\.?")
-_OF_MEMBER = re.compile(rf"tcp://[A-Za-z0-9._-]{{1,64}}@{_HOST_NAME.pattern}:(?P<port>[0-9]{{1,5}})")
+_DISCOVERED_MEMBER = re.compile(rf"tcp://[A-Za-z0-9._-]{{1,64}}@{_HOST_NAME.pattern}:(?P<port>[0-9]{{1,5}})")
 _IPC = "ipc://"
 
 
@@ -55,7 +55,7 @@ def endpoint(text: str, base: Path, env: Mapping[str, str]) -> str:
 
 
 def relocated(text: str, env: Mapping[str, str]) -> str:
-    """Return where a result of `endpoint` is now: a start may have moved the sockets since. Raises like `endpoint`."""
+    """Return where a result of `endpoint` is now, since a start may have moved the sockets. Raises like `endpoint`."""
     has_moved = text.startswith(_IPC) and is_moved(text.removeprefix(_IPC))
     return endpoint(text, Path("/"), env) if has_moved else text
 
@@ -109,7 +109,7 @@ def split_listener(text: str) -> tuple[str, int | None]:
 
 
 def on_this_host(text: str) -> str:
-    """Return an endpoint that is bound to every address as one to which this host can connect."""
+    """Return an endpoint to which this host can connect: a wildcard address is replaced by the loopback address."""
     return text.replace("tcp://0.0.0.0:", "tcp://127.0.0.1:").replace("tcp://[::]:", "tcp://[::1]:")
 
 
@@ -118,7 +118,7 @@ def is_canonical(text: str) -> bool:
 
     That holds for a result of `endpoint`, and for the endpoint of a node that is found by DNS.
     """
-    if found := _OF_MEMBER.fullmatch(text):
+    if found := _DISCOVERED_MEMBER.fullmatch(text):
         return 1 <= int(found["port"]) <= _PORT_MAX
     if text.startswith(_IPC):
         path = text.removeprefix(_IPC)

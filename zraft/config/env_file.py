@@ -1,4 +1,4 @@
-r"""The syntax of files with ``KEY=VALUE`` lines, after those of systemd and Docker Compose.
+r"""The syntax of files with ``KEY=VALUE`` lines, which follows that of systemd and Docker Compose.
 
 Where the two differ, ``\n``, ``\r``, ``\t``, ``export`` and values without quotes are as in Compose. As in systemd,
 nothing is expanded, ``;`` starts a comment line, and a backslash in double quotes can join two lines.

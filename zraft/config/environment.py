@@ -1,7 +1,7 @@
 """Reads environment variables that configure zraft, and files with such variables.
 
 The option ``section.key`` has the variable ``ZRAFT_SECTION_KEY``. ``ZRAFT_NODES`` has the list of nodes and
-``ZRAFT_MACHINES`` the map of state machines, both as YAML in one line. A script is a path, or a map as YAML in one
+``ZRAFT_MACHINES`` the map of state machines, both as YAML in one line. A hook is a path, or a map as YAML in one
 line. An empty variable counts as not set.
 
 zraft also accepts the variables of some older systems. If two variables set the same option, its own variable wins,
@@ -22,7 +22,7 @@ from zraft.errors import ConfigError
 PREFIX = "ZRAFT_"
 FILE_BYTES_MAX = 1 << 20
 _taken: dict[Path, str] = {}
-"""The texts that were read from pipes."""
+"""The texts that were read from pipes, which cannot be read twice."""
 NODES = "ZRAFT_NODES"
 MACHINES = "ZRAFT_MACHINES"
 CONTAINER_PORT = "ZRAFT_CONTAINER_PORT"
@@ -31,9 +31,12 @@ _OWN = {PREFIX + key.replace(".", "_").upper(): key for key in OPTIONS} | {
     NODES: "nodes",
     MACHINES: "machines",
 }
+"""The option that each of zraft's own variables sets."""
 
 
 class _OtherName(NamedTuple):
+    """What the variable of an older system stands for."""
+
     keys: tuple[tuple[str, int], ...]
     """The options that the variable sets, each with the factor that converts to the option's unit; 0 for text."""
 
@@ -81,7 +84,7 @@ HOOK_VARIABLES = (
     "ZRAFT_LEADER_HOST",
     *("ZRAFT_COMMIT_INDEX", "ZRAFT_HOOK_SEQ", "ZRAFT_TIMEOUT_MS", "ZRAFT_GRACE_MS"),
 )
-"""Variables that zraft sets for hook scripts. zraft commands in a script must not read them as configuration."""
+"""Variables that zraft sets for hooks. zraft commands in a hook must not read them as configuration."""
 TARGET_VARIABLES = ("ZRAFT_TARGET", "ZRAFT_TARGET_HOST")
 """The further variables of the `power_off` hook."""
 _UNMISTAKABLE = (
@@ -105,8 +108,10 @@ _UNMISTAKABLE = (
     "DISCOVERY_REMOVE_",
     "COMPARISON_",
 )
-"""How those of our variables begin that are ours even without the prefix. A name such as LOG_LEVEL, or Kafka's
-HEARTBEAT_INTERVAL_MS, may be meant for the job."""
+"""The beginnings of names that are clearly meant for zraft even without ``ZRAFT_``, and so get a warning.
+
+Other names, such as LOG_LEVEL or Kafka's HEARTBEAT_INTERVAL_MS, may be meant for the job.
+"""
 
 
 class Given(NamedTuple):
@@ -226,6 +231,7 @@ def closest(word: str, words: Iterable[str]) -> str | None:
 
 
 def _in_unit(name: str, text: str, factor: int, mistakes: list[str]) -> str | int | None:
+    """Return a variable's value in the unit of its option; if it is invalid, append to `mistakes` and return None."""
     if factor == 0:
         return text
     try:

@@ -43,7 +43,7 @@ def load(
     Parameters
     ----------
     path
-        The YAML file; None if variables say everything.
+        The YAML file; None if the variables are the whole configuration.
     text
         Text to use instead of the file's content; the file need not exist then.
     env
@@ -70,8 +70,8 @@ def load(
     warnings = _put_environment(settings, env)
     _put_overrides(settings, overrides or {})
     additions.put_flags(settings)
-    unread = document.value is None and document.mistakes
-    if "nodes" not in settings.sources and not unread and settings.values["discovery.dns"] is None:
+    is_unreadable = document.value is None and document.mistakes
+    if "nodes" not in settings.sources and not is_unreadable and settings.values["discovery.dns"] is None:
         settings.mistakes.append(f"{shown}: nodes: missing; list at least one node with id, peer, client and events")
     settings.mistakes.extend(validation.mistakes(settings))
     if settings.mistakes and is_secret(text):  # Any other message would quote it.
@@ -84,11 +84,11 @@ def load(
             on_unknown(line)
     elif settings.mistakes:
         raise ConfigError(*_truncate(settings.mistakes))
-    about_values = list(validation.warnings(settings))
-    lines = (*warnings, *(f"{place}: {text}" for place, text in about_values))
-    keys = (*warnings, *(text for _, text in about_values))
+    value_warnings = list(validation.warnings(settings))
+    warning_lines = (*warnings, *(f"{place}: {text}" for place, text in value_warnings))
+    warning_keys = (*warnings, *(text for _, text in value_warnings))
     additions.put_defaults(settings)
-    return settings.config("" if path is None else str(base.file), lines, keys)
+    return settings.config("" if path is None else str(base.file), warning_lines, warning_keys)
 
 
 def _has_only_typos(settings: Settings) -> bool:
@@ -114,6 +114,7 @@ def load_file_alone(path: str, text: str | None = None) -> Config:
 
 
 def _of_document(document: Document, shown: str, base: Base, env: Mapping[str, str]) -> Settings:
+    """Return the defaults, overridden by a file's content. `shown` is the file's name in messages."""
     settings = Settings(env)
     settings.mistakes.extend(f"{shown}:{line}: {why}" for line, why in document.mistakes)
     _put_defaults(settings, Layer(shown, base, strict=True))

@@ -43,18 +43,18 @@ class Choice(NamedTuple):
         return cls(machines, _unique(directories))
 
     def after(self, machines: Mapping[str, str], directories: Iterable[str]) -> "Choice":
-        """Return these and other machines. Of two with the same name, this one counts."""
+        """Return this choice added to other `machines` and `directories`. If a name is in both, this choice wins."""
         return Choice({**machines, **self.machines}, _unique((*self.directories, *directories)))
 
     def added_to(self, config: Config) -> Config:
         """Return the configuration with these machines."""
-        is_given_again = bool(self.directories)  # They then replace those of a project that is lost.
+        is_given_again = bool(self.directories)  # They then replace those of a project that cannot be found.
         kept = [each for each in config.modules.path if not (is_given_again and each.startswith(LOST))]
         both = self.after(config.machines, kept)
         return msgspec.structs.replace(config, machines=dict(both.machines), modules=Modules(both.directories))
 
     def written_in(self, file: Path, text: str) -> str | None:
-        """Return the valid text of `file` with these machines; None if its format does not allow that."""
+        """Return `text`, the valid content of `file`, with these machines; None if its layout does not allow that."""
         before = load(file, text=text, env={})
         wanted = self.added_to(before)
         try:
@@ -69,7 +69,7 @@ class Choice(NamedTuple):
         return text if msgspec.structs.replace(after, warnings=wanted.warnings) == wanted else None
 
     def written_in_new(self, file: Path, text: str) -> str:
-        """Return a text that zraft has made for `file` with these machines."""
+        """Do the same for a text that zraft has generated; raise `ConfigError` if that is not possible."""
         written = self.written_in(file, text) if self.machines else text
         if written is None:
             raise ConfigError(
@@ -97,7 +97,7 @@ def last_places(config: Config) -> list[str]:
 def as_supervised(config: Config) -> Config:
     """Return the configuration of a supervised node.
 
-    It prefers a module in the working directory to an installed one.
+    Such a node prefers a module in the working directory to an installed one.
     """
     places = last_places(config)
     if not config.machines or any(found_in(Path(each), config.machines) for each in places[:-1]):
@@ -141,6 +141,7 @@ def _module_of(word: str, file: Path) -> tuple[Path, str]:
 
 
 def _if_there(class_path: str, directory: Path) -> list[str]:
+    """Return `directory` in a list if it has the top-level module of a class; else an empty list."""
     top = class_path.partition(":")[0].partition(".")[0]
     return [str(directory)] if PathFinder.find_spec(top, [str(directory)]) else []
 

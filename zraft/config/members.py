@@ -3,7 +3,8 @@
 The configuration of ``zraft init`` and ``zraft join`` lists only the node of its host. Commands find the others in this
 file, also while that node is down. It is only a hint: the log has the membership.
 
-A second file beside it has the orders of ``zraft member move``, until the log has these moves.
+A second file beside it has the *orders* of ``zraft member move``: the old and the new endpoints of each member that is
+to move, until the log has that move.
 """
 
 from collections.abc import Mapping
@@ -34,8 +35,10 @@ class _Orders(msgspec.Struct, frozen=True):
 
 _Content = TypeVar("_Content", _Record, _Orders)
 _ORDERS = ".moves"
-_read_record, _read_orders = msgspec.json.Decoder(_Record), msgspec.json.Decoder(_Orders)
-"""Prepared at the import, since two threads must not do that at once; see `zraft.wire.decoding`."""
+"""The suffix of the second file's name."""
+# The decoders are built at the import, since two threads must not build one at once; see `zraft.wire.decoding`.
+_read_record = msgspec.json.Decoder(_Record)
+_read_orders = msgspec.json.Decoder(_Orders)
 
 
 def read_members(config: Config) -> dict[NodeId, Endpoints]:
@@ -66,7 +69,7 @@ def read_orders(config: Config) -> dict[NodeId, Order]:
 
 
 def write_orders(config: Config, orders: Mapping[NodeId, Order]) -> None:
-    """Replace them, atomically; raise OSError if that fails."""
+    """Replace the orders, atomically; raise OSError if that fails."""
     if orders:
         _write(config, _ORDERS, _Orders(f"{config.cluster_id:016x}", dict(orders)))
     else:
@@ -74,6 +77,7 @@ def write_orders(config: Config, orders: Mapping[NodeId, Order]) -> None:
 
 
 def _read(config: Config, suffix: str, decoder: "msgspec.json.Decoder[_Content]") -> _Content | None:
+    """Return the content of one of the two files; None if it is missing, damaged or of another cluster."""
     if config.membership.file is None:
         return None
     try:

@@ -78,7 +78,7 @@ def remove_node(config: Config, name: NodeId, env: Mapping[str, str]) -> Config:
 def set_endpoints(config: Config, moves: Mapping[NodeId, Endpoints], env: Mapping[str, str]) -> Config:
     """Write the endpoints of `moves` into the file; return the new configuration, or raise as `add_node` does.
 
-    A gateway or a `listen` at the old host goes to the new one.
+    If a node's `http` or `listen` names its old host, that is replaced by the new one too.
     """
     text, items = _read_items(config, env)
     nodes = list(config.nodes)
@@ -86,9 +86,11 @@ def set_endpoints(config: Config, moves: Mapping[NodeId, Endpoints], env: Mappin
         if (to := moves.get(nodes[number].id)) is not None:
             old, new = (at.removeprefix("tcp://").rpartition(":")[0] for at in (nodes[number].peer, to.peer))
             host = re.compile(rf"(^|//){re.escape(old)}(?=:|$)")
-            kept = {key: host.sub(rf"\g<1>{new}", str(item[key])) for key in ("http", "listen") if item.get(key)}
+            with_new_host = {
+                key: host.sub(rf"\g<1>{new}", str(item[key])) for key in ("http", "listen") if item.get(key)
+            }
             changed = msgspec.structs.asdict(to)
-            for key, value in (changed | kept).items():
+            for key, value in (changed | with_new_host).items():
                 text = with_value(text, ("nodes", number, key), value)
             nodes[number] = msgspec.structs.replace(nodes[number], **changed)
     return _write(msgspec.structs.replace(config, nodes=tuple(nodes)), text, env, {node.id for node in nodes})
@@ -128,6 +130,7 @@ def _check_file_lists_nodes(config: Config, env: Mapping[str, str]) -> None:
 
 
 def _read_items(config: Config, env: Mapping[str, str]) -> tuple[str, list[dict[str, Any]]]:
+    """Return the text of the file, and its list of nodes; raise `ConfigError` if the file is invalid now."""
     _check_file_lists_nodes(config, env)
     text = read_text(Path(config.path), "the configuration")
     load(config.path, text=text, env=env)  # The user may be editing the file.

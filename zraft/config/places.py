@@ -1,4 +1,4 @@
-"""Where commands and clients find the cluster that nobody has named."""
+"""Where commands and clients find the configuration of a cluster, and the names of the files in a run directory."""
 
 import os
 import shlex

@@ -1,5 +1,7 @@
 """The record by which a run directory finds its project again.
 
+The *project* is the directory with the user's code. The run directory's *home* is its path within the project.
+
 A path in the project is saved relative to the run directory, such as ``cwd: ".."``, so that a copy of the project runs
 its own code. But the run directory may also be moved alone, for example to another disk, and ``..`` is then the wrong
 directory. To tell the two moves apart, each start notes in ``project.json`` where the run directory is in its project,
@@ -22,7 +24,7 @@ class ProjectRecord(NamedTuple):
     """Where a run directory was at its last start."""
 
     home: Path
-    """Its place in the project. That may be a link to it, or may be empty since it has moved."""
+    """Its path in the project. That path may be a link to it, or may no longer exist since it has moved."""
     project: Path
     names: tuple[str, ...]
     """Some of the names at the top of the project, by which a copy is recognised."""
@@ -69,6 +71,7 @@ class ProjectRecord(NamedTuple):
             return self.home
         if self._is_in_project(real):
             return real
+        # Without recorded names, a run directory that has kept its name may have moved together with its project.
         may_be_whole_move = not self.names and real.name == self.home.name
         return self.home if self._is_vacant() and not may_be_whole_move else None
 
@@ -87,11 +90,12 @@ class ProjectRecord(NamedTuple):
         return is_there and not os.path.exists(self.home)
 
     def _has_most_names(self, directory: Path) -> bool:
+        """Return whether a directory has more than half of the project's recorded names."""
         return 2 * sum(os.path.lexists(directory / name) for name in self.names) > len(self.names)
 
 
 def find_home(real: Path, named: Path) -> tuple[Path | None, ProjectRecord | None]:
-    """Return what `ProjectRecord.locate` returns for a run directory, and the record that says so."""
+    """Return the home of the run directory at `real`, and the record that says so; see `ProjectRecord.locate`."""
     if (record := ProjectRecord.read(real)) is not None:
         return record.locate(real, named), record
     # Version 0.15 has kept no record, but the lock file tells where its last supervisor was started.
@@ -110,6 +114,7 @@ def is_run_directory(directory: Path) -> bool:
 
 
 def _last_start(directory: Path) -> Path | None:
+    """Return where the run directory was at its last start, by the supervisor's lock file; None if that is unknown."""
     with suppress(OSError, ValueError, TypeError):  # No supervisor has written it.
         (file,) = map(Path, json.loads((directory / LOCK).read_text()))
         return file.parent if file.name == FILE and file.is_absolute() and file.parent != file.parent.parent else None

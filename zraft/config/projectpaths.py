@@ -1,6 +1,6 @@
 """Where the relative paths of a configuration start, and how a path is saved so that it means the same later.
 
-Paths start at the directory of the file. Those of scripts and modules may lead out of it, into the user's project. They
+Paths start at the directory of the file. Those of hooks and modules may lead out of it, into the user's project. They
 follow a project that is copied or moved, and a link such as ``current``. If a run directory is moved alone, they stay
 with the project; `project_record` tells which of the two has happened.
 """
@@ -27,12 +27,12 @@ class Base:
         self.directory = directory
 
     def project_path(self, path: str) -> str:
-        """Return the absolute form of the path of a script, its directory, its `env_file`, or a module."""
+        """Return the absolute form of the path of a hook, its directory, its `env_file`, or a module."""
         return absolute(path, self.directory)
 
 
 class FileBase(Base):
-    """Where the relative paths of a configuration file start. Every reader and writer of such a file asks this."""
+    """Where the relative paths of a configuration file start. Every reader and writer of such a file uses this."""
 
     def __init__(self, file: str | Path) -> None:
         parent = Path(file).parent
@@ -40,9 +40,11 @@ class FileBase(Base):
         self.file = self.directory / Path(file).name
         is_link = os.path.islink(parent)
         self._named = Path(os.path.realpath(parent.parent), parent.name) if is_link else self.directory
+        """The directory as the user has named it: the link, if it is one, and else the real path."""
 
     @cached_property
     def _found(self) -> tuple[Path | None, ProjectRecord | None]:
+        """`_home`, and the record from which it follows."""
         if self.file.exists() and not is_run_directory(self.directory):
             return self.directory, None
         return find_home(self.directory, self._named)
@@ -81,6 +83,7 @@ class FileBase(Base):
         return os.path.relpath(directory, home) if home is not None and home.is_relative_to(directory) else directory
 
     def _project(self, home: Path) -> Path:
+        """Return the project of a run directory whose place in it is `home`."""
         record = self._found[1]
         if home.name == RUN_DIRECTORY:
             return home.parent
@@ -116,7 +119,10 @@ def _leads_out(path: str) -> bool:
 
 
 def _levels_up(text: str) -> int:
-    """Return how far the paths of scripts and modules in a valid file lead out of its directory, at least; else 0."""
+    """Return how many levels above a valid file's directory its project is; 0 if no path leads out of the directory.
+
+    That is the smallest number of ``..`` among the paths of hooks and modules that have any.
+    """
     document = read(text).value or {}
     paths: list[Any] = _as_list((document.get("modules") or {}).get("path"))
     for script in (document.get("hooks") or {}).values():

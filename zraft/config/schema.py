@@ -41,7 +41,7 @@ class Node(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     events: str
     """Endpoint to which monitors subscribe."""
     priority: Priority = 1
-    """Nodes with a higher priority are preferred as leader; a node with 0 votes, but never runs the leader script."""
+    """Nodes with a higher priority are preferred as leader; a node with priority 0 votes, but never runs the job."""
     join: bool = False
     """The node does not start a new cluster: without data it waits until it is added to one."""
     listen: str | None = None
@@ -51,7 +51,10 @@ class Node(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Security(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Encryption. Nodes have `secret_file`; a client has that too, or the other two from ``zraft key create``."""
+    """Encryption. Nodes have `secret_file`. A client has that too, or `key` and `cluster_keys` of its own.
+
+    ``zraft key create`` writes those two.
+    """
 
     secret_file: str | None = None
     """The file with the secret that all nodes share. With it, every tcp endpoint speaks CURVE."""
@@ -205,14 +208,15 @@ class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     env_file: str | None = None
     """As in `HookProgram`."""
     required: bool = False
-    """Whether an unfit node never starts the leader program, even if no node is fit."""
+    """Whether an unfit node never starts the job, even if no node is fit."""
     start_period_ms: Delay = 0
-    """How long after the start of the leader program failures do not count, unless a run has passed since."""
+    """How long after the start of the job failures do not count, unless a run has passed since."""
     only_one: bool = False
     """Whether the check passes on one host at a time, so that a failure on a standby is no fault."""
     cwd: str | None = None
+    """As in `HookProgram`."""
     inherit_env: bool = False
-    """Both as in `HookProgram`."""
+    """As in `HookProgram`."""
     only_leader: bool = False
     """As ``--leader-check``: whether the check runs only beside the job. On a standby it counts as passed."""
     env: dict[str, str] = {}
@@ -229,11 +233,11 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     leader_changed: str | HookProgram | None = None
     check: HookCheck | None = None
     grace_ms: Milliseconds = 5_000
-    """Time between SIGTERM and SIGKILL when a script is stopped."""
+    """Time between SIGTERM and SIGKILL when a hook is stopped."""
     timeout_ms: Milliseconds = 60_000
-    """Time limit of each script without its own, except for leader scripts that may run as long as the node leads."""
+    """The timeout of each hook without its own, except for a leader hook that may run as long as the node leads."""
     yield_after_ms: Milliseconds | None = None
-    """How long a leader script may run without an answer from a quorum; None: the longest election timeout."""
+    """How long the job may run without an answer from a quorum; None: the longest election timeout."""
     kill_margin_ms: Milliseconds = 500
     """Allowed delay of the guard process."""
     clock_drift_max: Annotated[float, msgspec.Meta(ge=0, le=0.5)] = 0.1
@@ -367,7 +371,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     origins: dict[str, str] = {}
     """The variable or flag that set each option, ``nodes`` or ``machines``; none for those set by file or default.
 
-    The key of a script stands for its ``run``; with ``.*`` after it, for all its fields. The defaults of
+    The key of a hook stands for its ``run``; with ``.*`` after it, for all its fields. The defaults of
     ``zraft cluster up`` are listed too.
     """
     security: Security = Security()

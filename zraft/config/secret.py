@@ -22,7 +22,7 @@ from zraft.system.modes import lacks_modes
 
 VARIABLE = "ZRAFT_SECURITY_SECRET_FILE"
 KEYS_MAX = 4
-"""Of a secret file. Whoever connects tries one after the other."""
+"""The most keys in a secret file. A process that connects tries one after the other."""
 _HEAD = "# The secret of a zraft cluster. Whoever has this file can read and change all data, and have scripts run.\n"
 _COMMENT = re.compile(r"(?:^|\s)#")
 """A key in Z85 may have a ``#``, but not as its first character."""
@@ -62,7 +62,7 @@ def _read(path: str | Path, *, once: bool = False) -> dict[KeyPair, str]:
 
 
 def create_secret(path: Path) -> bool:
-    """Write a new secret, unless the file exists; return whether it did not. Of two processes, only one writes it."""
+    """Write a new secret, unless the file exists; return whether it was written. Of two processes, only one writes."""
     file = private_file(path)
     if os.path.lexists(file):
         return False
@@ -92,8 +92,11 @@ def write_secret(path: str | Path, pairs: Sequence[KeyPair], new: KeyPair | None
 
 def secret_text(pairs: Sequence[KeyPair], new: KeyPair | None = None) -> str:
     """Return the content of a secret file."""
-    lines = (f"{pair.secret}  # {fingerprint(pair.public)}{f', {_NEW}' * (pair == new)}\n" for pair in pairs)
-    return _HEAD + "".join(lines)
+    text = _HEAD
+    for pair in pairs:
+        mark = f", {_NEW}" if pair == new else ""
+        text += f"{pair.secret}  # {fingerprint(pair.public)}{mark}\n"
+    return text
 
 
 def private_file(path: Path) -> Path:
@@ -150,8 +153,8 @@ def exposure(path: str | Path) -> str:
     """Return a warning if all users can read a secret file; otherwise an empty text."""
     if not os.stat(path).st_mode & stat.S_IROTH:
         return ""
-    cure = "move it to a file system with modes" if lacks_modes(Path(path).parent) else f"chmod 600 {path}"
-    return f"{path}: other users can read the secret file; unless a container sets its mode: {cure}"
+    fix = "move it to a file system with modes" if lacks_modes(Path(path).parent) else f"chmod 600 {path}"
+    return f"{path}: other users can read the secret file; unless a container sets its mode: {fix}"
 
 
 def node_secret(config: Config) -> tuple[KeyPair, ...]:

@@ -26,7 +26,7 @@ _SHOWN_MAX = 60
 _NODE_FIELDS = {field.name: field for field in msgspec.structs.fields(Node)}
 _REQUIRED = [name for name, field in _NODE_FIELDS.items() if field.required]
 _NODE_CHECKS = {"listen": endpoints.listener, "http": endpoints.url}
-"""What returns the checked value of such a key of a node."""
+"""For these keys of a node, the function that checks a value and returns its normal form."""
 _TOP_LEVEL = {*SECTIONS, "nodes", "machines"}
 MACHINE_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _DOTTED = r"[^\W\d]\w*(?:\.[^\W\d]\w*)*"
@@ -74,7 +74,7 @@ class Settings:
         self.machines: dict[str, str] = {}
         """The user's state machines: name and class."""
         self.sources: dict[str, str] = {}
-        """The place of each option's value; also of the fields of nodes, as ``nodes[0].peer``."""
+        """Where each option was set, such as ``FILE:LINE``; also each field of a node, as ``nodes[0].peer``."""
         self.origins: dict[str, str] = {}
         """The variable or flag that set an option; without options that the file or a default has set."""
         self.mistakes: list[str] = []
@@ -85,8 +85,10 @@ class Settings:
         """Check and set one option; after a mistake, keep the value of the earlier layer."""
         at = layer.at(*key.split("."))
         if key not in OPTIONS:
-            if glued := _OPTION_WITH_VALUE.match(key):  # The value may be a secret key.
-                self.mistakes.append(f"{at}: {glued[1]}: put a colon and a space between the option and its value")
+            if key_with_value := _OPTION_WITH_VALUE.match(key):  # The value may be a secret key.
+                self.mistakes.append(
+                    f"{at}: {key_with_value[1]}: put a colon and a space between the option and its value"
+                )
                 return
             mistake = f"{at}: {key}: no such option{nearest(key, OPTIONS)}"
             self._note_unknown(mistake, is_ignorable=not may_affect_connection(key, value))
@@ -189,6 +191,7 @@ class Settings:
             self.ignorable.add(self.mistakes[-1])
 
     def _read_node(self, number: int, item: Any, layer: Layer) -> dict[str, Any]:
+        """Return the valid fields of one item in the list of nodes, and record the mistakes in the others."""
         name = f"nodes[{number}]"
         at = layer.at("nodes", number)
         if not isinstance(item, dict):
@@ -237,6 +240,7 @@ class Settings:
         return tuple(map(layer.base.project_path, value))
 
     def _check_value(self, key: str, value: Any, kind: Any, at: str, layer: Layer, *, endpoint: bool = False) -> Any:
+        """Return a value as the type `kind`, with paths made absolute; or record a mistake, and return `INVALID`."""
         try:
             checked = convert(value, kind, strict=layer.strict)
         except ValueError as error:
@@ -368,6 +372,7 @@ class _ProgramReader:
         return self._layer.at(*self._key.split("."), *place)
 
     def _refuse(self, place: tuple[str, ...], why: str) -> Any:
+        """Record a mistake at a place in the program's map, and return `INVALID`."""
         self._mistakes.append(f"{self._at(*place)}: {'.'.join((self._key, *place))}: {why}")
         return INVALID
 
@@ -388,7 +393,7 @@ def convert(value: Any, kind: Any, *, strict: bool) -> Any:
     try:
         found = msgspec.convert(_as_meant(value, kind) if isinstance(value, str) else value, kind, strict=strict)
     except msgspec.ValidationError:
-        found = math.nan
+        found = math.nan  # Refused below, like an infinite number.
     if isinstance(found, float) and not math.isfinite(found):
         hint = "; put it in quotes" if is_text_type(kind) and isinstance(value, int | float) else ""
         if strict and isinstance(value, str) and _fits(value, kind):

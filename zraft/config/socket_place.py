@@ -27,10 +27,13 @@ _UNSUPPORTED = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EPERM, errn
 
 
 def with_usable_sockets(config: Config, node: NodeId | None = None, env: Mapping[str, str] = os.environ) -> Config:
-    """Try the socket directories of a node, or of a supervisor and all nodes; return where the sockets are then."""
-    own = [getattr(each, end) for each in config.nodes if node in (None, each.id) for end in _ENDS]
-    own += [config.supervisor.control] if node is None else []
-    for text in {os.path.dirname(each): each for each in own if each.startswith("ipc://")}.values():
+    """Return the configuration with its sockets moved out of directories that cannot hold them.
+
+    This tries the directories of one `node`, or without that those of the supervisor and of all nodes.
+    """
+    own_endpoints = [getattr(each, end) for each in config.nodes if node in (None, each.id) for end in _ENDS]
+    own_endpoints += [config.supervisor.control] if node is None else []
+    for text in {os.path.dirname(each): each for each in own_endpoints if each.startswith("ipc://")}.values():
         with suppress(OSError):  # The bind meets the same error, and reports it.
             _mark_if_unusable(Path(text.removeprefix("ipc://")))
     try:
@@ -55,15 +58,20 @@ def mode_warnings(config: Config) -> list[str]:
 
 
 def _mark_if_unusable(path: Path) -> None:
+    """Put the marker file into the directory of a socket, if it refuses sockets or cannot be made private."""
     directory = path.parent
     make_directory(directory)
-    if _refuses_socket(path) if is_private(directory.stat()) else lacks_modes(directory):
+    is_unusable = _refuses_socket(path) if is_private(directory.stat()) else lacks_modes(directory)
+    if is_unusable:
         text = "This directory cannot hold private sockets. They are under /tmp; see zraft help systems.\n"
         (directory / MOVED).write_text(text)
 
 
 def _refuses_socket(path: Path) -> bool:
-    """Do what each start does: remove the old socket, and bind a new socket. A socket in use is left alone."""
+    """Return whether the file system refuses what each start does: to remove the old socket, and bind a new one.
+
+    A socket that is in use is left alone.
+    """
     if is_listening(path):
         return False
     try:

@@ -37,5 +37,5 @@ def may_affect_connection(key: str, value: object) -> bool:
 
 
 def is_misplaced(name: str) -> bool:
-    """Return whether an unknown key is such a section or option at the wrong place, as after a wrong indentation."""
+    """Return whether an unknown key names a section or option for the connection, as after a wrong indentation."""
     return name in _CONNECTION_NAMES or "secret" in name

@@ -1,7 +1,7 @@
 """What `zraft cluster up` adds to its nodes' configuration: defaults, and the flags that the file does not keep.
 
-The nodes get both in one private variable. Ordinary variables would beat the file, and so hide later edits
-from a restart.
+The nodes get both in one private variable, `VARIABLE`. Ordinary variables would override the file, so that a restart
+would miss later edits of it. Each flag travels as a `Step`: one field of a `JobEdit`, under the key that it sets.
 """
 
 import json
@@ -16,7 +16,7 @@ from zraft.config.schema import PROGRAMS, Hooks
 from zraft.config.settings import Settings
 
 VARIABLE = "_ZRAFT_UP"
-"""A supervisor of an earlier release passes it to new nodes, so its form stays: texts by their keys."""
+"""A JSON list of the fields of `Additions`. A supervisor of an earlier release may write it, so its form must stay."""
 DEFAULT_OF_UP = "default of zraft cluster up"
 """The origin of such a default."""
 _FIELDS = {flag.key: field for field, flag in FLAGS.items()}
@@ -78,7 +78,7 @@ class Additions(NamedTuple):
     """The defaults and flags of one ``zraft cluster up``."""
 
     flags: Mapping[str, Step] = {}
-    """They beat variables."""
+    """The flags, by the keys that they set. They override variables."""
     defaults: Mapping[str, str] = {}
     """Values of options that nothing else sets."""
     env_file: str | None = None
@@ -101,21 +101,25 @@ class Additions(NamedTuple):
         return {**env, VARIABLE: json.dumps([flags, self.defaults, self.env_file])}
 
     def put_flags(self, settings: Settings) -> None:
-        """Set what the flags say."""
+        """Apply each flag to the hooks in `settings`, and record it as the origin of what it sets.
+
+        A flag for a hook or check that does not exist is a mistake.
+        """
         for key, step in self.flags.items():
             job = Job.of(Hooks(**{event: settings.values[f"hooks.{event}"] for event in PROGRAMS}))
             hooks = step.edit.apply(job, Rules.ONE_START).hooks()
             flag = step.edit.flag_of(step.field)
             place = "hooks.check" if step.field == "leader_check" else key
+            # In "hooks.leader.mode", the part is "leader" and the setting is "mode". The part "*" means all scripts.
             part, _, setting = place.removeprefix("hooks.").partition(".")
-            parts = [event for event in job.scripts if part in (event, "*")] if setting else [part]
-            if not parts and step.value != NONE:
-                lack = {"*": "script", "check": "check"}.get(part, f"{part} script")
+            affected_parts = [event for event in job.scripts if part in (event, "*")] if setting else [part]
+            if not affected_parts and step.value != NONE:
+                missing = {"*": "script", "check": "check"}.get(part, f"{part} script")
                 fix = f"add {FLAGS.get(part, FLAGS['leader']).name}"
                 if step.field == "start_period_s":
                     fix += ". To give a oneshot more time without a check, set hooks.leader.timeout_ms"
-                settings.mistakes.append(f"{flag}: there is no {lack}; {fix}")
-            for each in parts:
+                settings.mistakes.append(f"{flag}: there is no {missing}; {fix}")
+            for each in affected_parts:
                 settings.values[f"hooks.{each}"] = getattr(hooks, each)
                 settings.origins[place.replace("*", each)] = flag
             if isinstance(step.value, TypedLine):

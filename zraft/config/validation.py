@@ -1,4 +1,9 @@
-"""Checks the values of a configuration against each other, and warns about settings that are probably unintended."""
+"""Checks the values of a configuration against each other, and warns about settings that are probably unintended.
+
+In all functions, `value` has the value of each option by its key, and `at` has the place where that was set, such as
+``FILE:LINE``. `origins` has only the options that a variable or a flag has set. If two options conflict, the message
+prefers the one in `origins`.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -44,7 +49,7 @@ def mistakes(settings: Settings) -> Iterator[str]:
 
 
 def conflicts(settings: Settings) -> Iterator[str]:
-    """Yield the `mistakes` in which timeouts or scripts do not fit each other. These matter only to a node."""
+    """Yield the `mistakes` in which timeouts or hooks do not fit each other. These matter only to a node."""
     yield from _timing(settings)
     yield from _hooks(settings)
     yield from _stop_grace(settings)
@@ -81,6 +86,7 @@ def is_name(text: str) -> bool:
 
 
 def _plain_text(settings: Settings) -> Iterator[tuple[str, str]]:
+    """Yield a warning if other hosts can reach an endpoint. The caller has found that there is no encryption."""
     exposed = [
         f"{node['id']} {node[name]}"
         for node in settings.nodes or []

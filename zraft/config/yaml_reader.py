@@ -79,10 +79,10 @@ class _Reader:
         except yaml.MarkedYAMLError as error:
             mark = error.problem_mark or error.context_mark
             line = mark.line + 1 if mark else 1
-            tab = "\t" in text.splitlines()[line - 1] if 0 < line <= len(text.splitlines()) else False
-            why = "a tab; indent with spaces" if tab else error.problem or error.context
-            before = text.splitlines()[max(0, line - 2) : line]
-            self.mistakes.append((line, f"not YAML: {why}{next(filter(None, map(missing_space, before)), '')}"))
+            has_tab = "\t" in text.splitlines()[line - 1] if 0 < line <= len(text.splitlines()) else False
+            why = "a tab; indent with spaces" if has_tab else error.problem or error.context
+            last_two_lines = text.splitlines()[max(0, line - 2) : line]
+            self.mistakes.append((line, f"not YAML: {why}{next(filter(None, map(missing_space, last_two_lines)), '')}"))
         except yaml.YAMLError as error:
             self.mistakes.append((1, f"not YAML: {' '.join(str(error).split())}"))
         return Document(value, self.lines, self.mistakes)

@@ -1,4 +1,4 @@
-"""The job as part of the configuration; `zraft.job` tells its whole way.
+"""The job as part of the configuration; `zraft.job` has the overview, from the flags to the running job.
 
 * `definition`: what a job is, and its conversion from and to the section ``hooks``.
 * `edit`: what the flags of a command change in a job.

@@ -1,4 +1,7 @@
-"""What a job is. No I/O.
+"""The job as typed values: its hooks, its health check, and their limits. No I/O.
+
+A *script* is a hook, or the health check. With floating IPs, it runs the *address holder*, ``zraft-floating-ip``, and
+the user's command runs *behind* the addresses, as the holder's child.
 
 The file has the job as `Hooks`, whose ``run`` packs floating IPs, a shell and the user's command into one list.
 `Job.of` takes that apart, and `Job.hooks` puts it together again, without loss. All other code reads the fields.
@@ -18,12 +21,12 @@ SHELL = ("/bin/sh", "-c")
 
 
 class Mode(StrEnum):
-    """How long a `leader` script runs compared with the script lease."""
+    """How long a leader hook runs compared with the script lease."""
 
     ANY = "any"
     """The script may exit by itself, or run until the lease ends."""
     ONESHOT = "oneshot"
-    """The script exits by itself within its timeout. Its effects last until the `follower` script has undone them."""
+    """The script exits by itself within its timeout. Its effects last until the follower hook has undone them."""
     SERVICE = "service"
     """The script runs until the lease ends. An earlier exit is a failure, unless it has ``on_success: restart``."""
 
@@ -111,7 +114,7 @@ class Hook(Script, frozen=True):
     """A script that runs at an event. `HookProgram` explains the fields."""
 
     mode: str | None = None
-    """As it was given; `mode_of` says which counts."""
+    """The mode as it was given; `mode_of` returns the effective one."""
     timeout_ms: int | None = None
     on_failure: str = "step_down"
     user: str | None = None
@@ -152,8 +155,9 @@ class Job(msgspec.Struct, frozen=True):
     stop: Hook | None
     """Runs in place of `follower` when the node shuts down."""
     candidate: Hook | None
+    """Only notifies the user that the node campaigns."""
     leader_changed: Hook | None
-    """These two only tell the user of elections."""
+    """Tells the user's service of a new leader."""
     check: Check | None
     grace_ms: int
     timeout_ms: int
@@ -192,7 +196,7 @@ class Job(msgspec.Struct, frozen=True):
 
     @property
     def ips(self) -> tuple[str, ...]:
-        """The same, without prefix lengths."""
+        """The addresses that the leader holds, without their prefix lengths."""
         return () if self.floating_ips is None else self.floating_ips.ips
 
     @property
@@ -202,18 +206,18 @@ class Job(msgspec.Struct, frozen=True):
 
     @property
     def has_only_ips(self) -> bool:
-        """Whether leader and follower script hold floating IPs, and run no command."""
+        """Whether the leader hook and the follower hook handle floating IPs, and run no command."""
         return all(each and each.floating_ips and not each.command for each in (self.leader, self.follower))
 
 
 def mode_of(leader: Hook, *, is_new_job: bool = False) -> Mode | None:
-    """Return the mode of a leader script; None if nothing says whether it is a service, or only starts one.
+    """Return the mode of a leader hook; None if nothing says whether it is a service, or only starts one.
 
     `is_new_job` says that ``-- CMD`` or ``--floating-ip`` gives the script right now.
     """
     if leader.mode is not None:
         return Mode(leader.mode)
-    is_behind_ips = leader.floating_ips and leader.command  # Its exit must not leave them without their service.
+    is_behind_ips = leader.floating_ips and leader.command  # The addresses must not stay without a service.
     return Mode.SERVICE if is_new_job or is_behind_ips or leader.on_success == "restart" else None
 
 
@@ -223,6 +227,7 @@ def settings_in(script: Hook | Check) -> dict[str, Any]:
 
 
 def _unpacked(written: str | HookProgram | HookCheck) -> Hook | Check:
+    """Convert a script from its form in `Hooks`."""
     fields = msgspec.structs.asdict(HookProgram((written,)) if isinstance(written, str) else written)
     run = fields.pop("run")
     script = Script.parse(run)
@@ -235,6 +240,7 @@ def _unpacked(written: str | HookProgram | HookCheck) -> Hook | Check:
 
 
 def _packed(script: Hook | Check) -> str | HookProgram | HookCheck:
+    """Convert a script to its form in `Hooks`. One that was a bare path stays so while it has no settings."""
     if isinstance(script, Check):
         return HookCheck(script.argv, **settings_in(script))
     program = HookProgram(script.argv, **settings_in(script))

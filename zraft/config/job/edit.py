@@ -1,4 +1,7 @@
-"""What the flags of a command change in a job. No I/O; `zraft.job.flags` makes an edit of what was typed."""
+"""What the flags of a command change in a job. No I/O; `zraft.job.flags` makes an edit of what was typed.
+
+A *script* is a hook, or the health check. A flag gives it as a path or as a `TypedLine`, or removes it with ``none``.
+"""
 
 import os
 from enum import Enum, auto
@@ -16,9 +19,11 @@ NONE: Final = "none"
 """The value that removes a script, an `env_file` or the stop grace."""
 JOB = "-- CMD"
 CLEANUP_MS = 5_000
-"""The timeout of a follower script that only removes addresses."""
-_OF_THE_PROGRAM = ("mode", "on_success", "stop_signal", "sigterm", "inherit_env")
-_OF_THE_MODE = ("timeout_ms", "on_failure")
+"""The timeout of a follower hook that only removes addresses."""
+_PROGRAM_SETTINGS = ("mode", "on_success", "stop_signal", "sigterm", "inherit_env")
+"""The settings of the leader hook that `Rules.AFRESH` resets for a new command."""
+_MODE_SETTINGS = ("timeout_ms", "on_failure")
+"""Those that it also resets if the mode changes."""
 _Script = TypeVar("_Script", Hook, Check)
 
 
@@ -40,13 +45,13 @@ class Rules(Enum):
     ONE_START = auto()
     """They stay. For flags that are not saved, as beside ``--config``."""
     KEEP = auto()
-    """They stay, and a new check takes after the job. For ``cluster up``, ``init`` and ``join``."""
+    """They stay, and a new check gets the job's user and variables. For ``cluster up``, ``init`` and ``join``."""
     AFRESH = auto()
-    """Those that describe the old program go, and each added script takes after the job. For ``job set``."""
+    """Those that describe the old program are reset, and an added script gets the job's variables. For ``job set``."""
 
 
 class Flag(NamedTuple):
-    """How a field of `JobEdit` is typed, and the key of the configuration that it sets."""
+    """The flag for a field of `JobEdit`, and the key of the configuration that it sets."""
 
     name: str
     key: str
@@ -159,6 +164,7 @@ class JobEdit(msgspec.Struct, frozen=True):
         return replace(job, **{event: replace(each, **self._shared(event)) for event, each in job.scripts.items()})
 
     def _leader(self, job: Job, rules: Rules, directory: str | None) -> Hook | None:
+        """Return the leader hook after this edit. The methods below do the same for the other parts of the job."""
         old = job.leader
         new = _hook(old, self.leader, rules, directory)
         if new is None:
@@ -170,10 +176,10 @@ class JobEdit(msgspec.Struct, frozen=True):
                     "the saved leader hook has the mode oneshot, which keeps two copies apart, and a new command"
                     " would drop it; add --leader-mode oneshot to keep it, or --leader-mode service or any"
                 )
-            new = _reset(_like_the_job(new, old, job, None), _OF_THE_PROGRAM)
+            new = _reset(_with_job_environment(new, old, job, None), _PROGRAM_SETTINGS)
             mode = mode or mode_of(new)
             if old is not None and mode != old.mode:
-                new = _reset(new, _OF_THE_MODE)
+                new = _reset(new, _MODE_SETTINGS)
         implied_sigterm = None if new.sigterm == "main" else self.sigterm  # A saved choice beats a default.
         signals = _given(stop_signal=self.stop_signal, sigterm=self.signal_to or implied_sigterm)
         return replace(new, **_given(mode=mode and str(mode), on_success=self.on_success), **signals)
@@ -181,7 +187,7 @@ class JobEdit(msgspec.Struct, frozen=True):
     def _follower(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Hook | None:
         new = _hook(job.follower, self.follower, rules, directory)
         if new is not None and rules is Rules.AFRESH and "follower" in self.new_scripts:
-            new = _like_the_job(new, job.follower, job, leader)
+            new = _with_job_environment(new, job.follower, job, leader)
         return new and replace(new, **_given(timeout_ms=_ms(self.follower_timeout_s)))
 
     def _check(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Check | None:
@@ -193,13 +199,13 @@ class JobEdit(msgspec.Struct, frozen=True):
             new = replace(new or Check(), only_leader=self.check is None, floating_ips=None)
             new = _with_command(new, given, rules, directory)
             if rules is Rules.AFRESH:
-                new = _like_the_job(new, job.check, job, leader)
+                new = _with_job_environment(new, job.check, job, leader)
         return new and replace(new, **_given(start_period_ms=_ms(self.start_period_s)))
 
     def _power_off(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Hook | None:
         new = _hook(job.power_off, self.power_off, rules, directory)
         if new is not None and rules is Rules.AFRESH and "power_off" in self.new_scripts:
-            return _like_the_job(new, job.power_off, job, leader)
+            return _with_job_environment(new, job.power_off, job, leader)
         return new
 
     def _on_power_off_failure(self, job: Job) -> str:
@@ -238,6 +244,7 @@ def _hook(old: Hook | None, given: Given | None, rules: Rules, directory: str | 
 
 
 def _with_command(old: _Script, given: Path | TypedLine, rules: Rules, directory: str | None) -> _Script:
+    """Return a script with the given command, and with the directory that belongs to that."""
     if isinstance(given, TypedLine):
         return replace(old, command=ShellLine(given.line), cwd=directory or given.cwd)
     file = os.path.abspath(given)
@@ -247,7 +254,7 @@ def _with_command(old: _Script, given: Path | TypedLine, rules: Rules, directory
     return replace(old, command=Arguments(file), cwd=directory or kept_cwd)
 
 
-def _like_the_job(new: _Script, old: _Script | None, job: Job, leader: Hook | None) -> _Script:
+def _with_job_environment(new: _Script, old: _Script | None, job: Job, leader: Hook | None) -> _Script:
     """Give a script that is added the `env_file` of the others, and the leader's `inherit_env`."""
     if old is not None and old.command is not None:
         return new
@@ -256,6 +263,8 @@ def _like_the_job(new: _Script, old: _Script | None, job: Job, leader: Hook | No
 
 
 def _with_ips(job: Job, addresses: tuple[str, ...]) -> Job:
+    """Return the job with these floating IPs around its leader hook and follower hook, which are added if missing."""
+
     def behind(hook: Hook) -> Hook:
         return replace(hook, floating_ips=(hook.floating_ips or Call(()))._replace(addresses=addresses))
 
@@ -265,12 +274,14 @@ def _with_ips(job: Job, addresses: tuple[str, ...]) -> Job:
 
 
 def _without_ips(job: Job) -> Job:
+    """Return the job without floating IPs. A hook that has no command of its own is removed."""
+
     def alone(hook: Hook | None) -> Hook | None:
         if hook is None or hook.floating_ips is None:
             return hook
         if hook.command is None:
             return None
-        # The holder has searched the command on the PATH, or in the script's directory.
+        # zraft-floating-ip has searched the command on the PATH, or in the script's directory.
         command = hook.command if os.path.isabs(hook.command.program) else Arguments(ON_PATH[0], hook.words)
         return replace(hook, command=command, floating_ips=None)
 
@@ -281,10 +292,12 @@ def _without_ips(job: Job) -> Job:
 
 
 def _reset(hook: Hook, names: tuple[str, ...]) -> Hook:
+    """Return a hook with the defaults of these settings."""
     return replace(hook, **{name: getattr(Hook(), name) for name in names})
 
 
 def _given(**fields: object) -> dict[str, Any]:
+    """Return the fields that are not None."""
     return {name: value for name, value in fields.items() if value is not None}
 
 

@@ -4,7 +4,7 @@ A job inherits the environment of each start. After a reboot, or under systemd, 
 active virtual environment. So the PATH is saved, and the job always gets it. Other variables may hold secrets, so only
 their names are saved, and a start can say which ones it lacks.
 
-The record is ``job.json`` beside the configuration. It counts for each script with ``inherit_env``.
+The record is ``job.json`` beside the configuration. It applies to each hook or check with ``inherit_env``.
 """
 
 import json
@@ -34,6 +34,8 @@ class PathEntry(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class _Content(msgspec.Struct):
+    """The content of ``job.json``."""
+
     path: list[PathEntry] | None
     variables: list[str]
     program: str | None = None
@@ -113,7 +115,7 @@ def _content_of(record: JobRecord, typed_in: str, base: FileBase) -> _Content:
 
 
 def checksum(path: str | None) -> int:
-    """Return what stands for a saved PATH in the report of a node."""
+    """Return the checksum that stands for a saved PATH in the report of a node."""
     return zlib.crc32(os.fsencode(path or ""))
 
 
@@ -135,19 +137,20 @@ def forget(file: Path) -> None:
 
 
 def _entry(directory: str, typed_in: str, base: FileBase) -> PathEntry:
-    """Return a directory of the PATH in the form in which it follows the project, and a link such as ``current``.
+    """Return a directory of the PATH as it is saved: if it is in the project, relative to the configuration.
 
+    It then follows a project that moves, and a link such as ``current``. That matters because a virtual environment's
     ``activate`` adds the real path of a release, which is gone some deployments later.
     """
     if not os.path.isabs(directory):
         return PathEntry(directory)
     release = Path(os.path.realpath(typed_in))
     real = Path(os.path.realpath(directory))
-    forms = [real] if ".." in Path(directory).parts else [Path(directory), real]
-    inside = [each for each in forms if each.is_relative_to(release) and release.parents]
-    if inside:
-        directory = str(typed_in / inside[0].relative_to(release))
-    for form in [directory] if inside else map(str, forms):
-        if not os.path.isabs(saved := base.saved_path(form)):
+    spellings = [real] if ".." in Path(directory).parts else [Path(directory), real]
+    in_release = [each for each in spellings if each.is_relative_to(release) and release.parents]
+    if in_release:
+        directory = str(typed_in / in_release[0].relative_to(release))
+    for spelling in [directory] if in_release else map(str, spellings):
+        if not os.path.isabs(saved := base.saved_path(spelling)):
             return PathEntry(saved, in_project=True)
     return PathEntry(directory)
