@@ -1,4 +1,6 @@
-"""The job: the user's program, which runs on one node at a time. The configuration calls it the `leader` script.
+"""The job: the user's program, which runs on one node at a time. The configuration calls it ``hooks.leader``.
+
+In this package, a *script* is anything that the section ``hooks`` can run: a hook, or the health check.
 
 =========  ===============================  ===================================================
 a job is   in                               by
@@ -9,13 +11,15 @@ compared   `zraft.job.compare`              `differing_keys`
 judged     `zraft.job.state.jobstate`       `job_state`
 =========  ===============================  ===================================================
 
-The first two lie in `zraft.config`, because the loader applies flags. Here is the way of ``zraft job set -- ./worker``.
+The first two lie in `zraft.config`, because the loader applies flags. The steps below follow the command
+``zraft job set -- ./worker``.
 
 1. Flags
 --------
 `zraft.cli.common.job_options` declares the options, once for ``job set``, ``cluster up``, ``init`` and ``join``.
 `flags` decides whether a text names a file or is a line for the shell, and makes a `JobEdit`. Applied to the saved
 `Job`, that gives the new one. `checking` then looks at its files, so that a typo shows now, and not at a failover.
+`shellwords` parses the lines for the shell, and `hook_names` has the names of the hooks for messages.
 
 2. File
 -------
@@ -26,15 +30,15 @@ and `start_notes` serve the commands that start a node, and `saved_job` shows wh
 
 3. Lease
 --------
-Raft elects a leader, but the last one may be cut off, and still run the job. So the new leader first commits a *script
-lease*, and does that only when the last lease has been released, or has run out. `zraft.replica.job` holds the
+Raft elects a leader, but the last one may be partitioned, and still run the job. So the new leader first commits a
+*script lease*, and does that only when the last lease has been released, or has expired. `zraft.replica.job` holds the
 lease, and `zraft.hooks.deciding.guarantee` proves that two runs never overlap.
 
 4. Guard
 --------
 With the lease, `zraft.hooks.deciding.scheduler` orders a run. `scriptenv` has found its user, directory and variables.
 The order goes to `zraft.hooks.guard`, a process of its own, which ends the run when the lease does, even if the node is
-dead. The `follower` script then undoes what the run has started. Without a job, nodes run the samples of `bundled`.
+dead. The follower hook then undoes what the run has started. Without a job, nodes run the samples of `bundled`.
 
 5. State
 --------

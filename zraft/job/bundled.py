@@ -1,4 +1,9 @@
-"""The scripts that come with zraft. They are installed beside the running code, so they are as trustworthy as it."""
+"""The sample hooks that come with zraft, and how to recognise them and their copies.
+
+A *bundled* script is a file in zraft's own directory. It is installed beside the running code, so it is as trustworthy
+as that code. A *default* script is ``leader.sh`` or ``follower.sh`` with unchanged commands, in any directory. These
+two only print a line, and run when the user has given no job.
+"""
 
 import os
 import zlib
@@ -21,12 +26,12 @@ _DEFAULT_BYTES_MAX = 1 << 14
 
 
 def is_own(script: Script | None) -> bool:
-    """Return whether a script runs a command of the user: no default script, and more than floating IPs."""
+    """Return whether a script runs a command of the user: it is no default script, and not just floating IPs."""
     return script is not None and script.command is not None and not is_default(script)
 
 
 def file_of(script: Script) -> str:
-    """Return the file of a script, also if `command_of` has put the shell before it."""
+    """Return the file of a script, even if `command_of` has made it an argument of the shell."""
     if script.program == SHELL and script.command is not None and script.command.arguments:
         return script.command.arguments[0]
     return script.program
@@ -55,12 +60,12 @@ def original_of(path: str) -> str | None:
     The configuration of a checkout names such copies if zraft was installed from there. A copy may also be from an
     earlier release.
     """
-    own = Path(path) if is_bundled(path) else DIRECTORY / os.path.basename(path)
+    original = Path(path) if is_bundled(path) else DIRECTORY / os.path.basename(path)
     try:
-        if not own.is_file() or not os.path.isfile(path):
+        if not original.is_file() or not os.path.isfile(path):
             return None
-        is_same = own.stat().st_size == os.stat(path).st_size and own.read_bytes() == Path(path).read_bytes()
-        return str(own) if is_same or _is_released_copy(Path(path), own) else None
+        is_same = original.stat().st_size == os.stat(path).st_size and original.read_bytes() == Path(path).read_bytes()
+        return str(original) if is_same or _is_released_copy(Path(path), original) else None
     except OSError:
         return None  # The check of the script says what is wrong with it.
 
@@ -75,7 +80,7 @@ def command_of(script: str, arguments: tuple[str, ...]) -> Arguments:
 def _is_released_copy(copy: Path, own: Path) -> bool:
     """Return whether a file is an earlier release's version of `own`, byte for byte, and `own` can run in its place.
 
-    `is_default` cannot decide the former: it skips the line that names the interpreter, and a CRC is easy to forge.
+    `is_default` cannot prove that the bytes are equal: it skips the ``#!`` line, and a CRC is easy to forge.
     """
     if not is_default(Script.parse([str(own)])) or copy.stat().st_size > _DEFAULT_BYTES_MAX:
         return False

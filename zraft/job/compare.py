@@ -2,6 +2,9 @@
 
 All three go over every field of `Job`, so a new field is compared without further code. Nodes report variables only as
 checksums. What a node cannot tell, such as a field that its version lacks, is no difference.
+
+A *script* is a hook, or the health check. An *aspect* is the name under which users see a difference; it may stand for
+several fields.
 """
 
 import os
@@ -37,11 +40,11 @@ MAY_DIFFER_BETWEEN_HOSTS = (
     "clock_drift_max",
     "check_permissions",
 )
-_IN_FILE = "env_file_content"
+_ENV_FILE_CONTENT = "env_file_content"
 
 
 def differing_keys(one: Values, other: Values, *, but: Collection[str] = ()) -> list[str]:
-    """Return the keys in which two jobs differ, apart from the fields that `but` names."""
+    """Return the keys in which two jobs differ, apart from the fields that `but` names, and `UNKNOWN` values."""
     return [
         key
         for key in one | other
@@ -51,7 +54,7 @@ def differing_keys(one: Values, other: Values, *, but: Collection[str] = ()) -> 
 
 
 def values_of(job: Job) -> Values:
-    """Return all fields of a job, without those of its scripts that have their defaults."""
+    """Return the fields of a job by key. Those of a script are left out if they have their default values."""
     values: Values = {}
     for event, script in job.scripts.items():
         default = asdict(type(script)()) | {"as_written": script.as_written}
@@ -76,7 +79,7 @@ def reported_job(report: Report) -> Job:
 
 
 def reported_values(report: Report) -> Values:
-    """Return the same as values, with the mode that counts, and checksums for the variables."""
+    """Return `reported_job` as values by key, with the effective mode, and checksums in place of the variables."""
     job = reported_job(report)
     values = values_of(job)
     # A version that does not report a stop grace has none.
@@ -84,7 +87,7 @@ def reported_values(report: Report) -> Values:
     for event, script in job.scripts.items():
         file = _setting(report, f"{event}.env_file")
         values[f"{event}.env"] = _setting(report, f"{event}.env").checksum or None
-        values[f"{event}.{_IN_FILE}"] = UNKNOWN if file.is_unread_file else file.checksum or None
+        values[f"{event}.{_ENV_FILE_CONTENT}"] = UNKNOWN if file.is_unread_file else file.checksum or None
         names += [f"{event}.{name}" for name in settings_in(script)]
     if job.leader is not None:
         values["leader.mode"] = mode_of(job.leader)
@@ -113,6 +116,8 @@ class Difference(NamedTuple):
 
 
 class _Host(NamedTuple):
+    """The job of one host, and the path of its configuration file."""
+
     values: Values
     file: str
 
@@ -126,13 +131,17 @@ class _Host(NamedTuple):
 def differences(reports: Mapping[NodeId, Report]) -> Iterator[Difference]:
     """Yield each aspect in which the jobs of these nodes differ."""
     hosts = {name: _Host.of(reports[name]) for name in sorted(reports)}
-    apart = {(one, other): _aspects(hosts[one], hosts[other]) for one in hosts for other in hosts if one < other}
-    for aspect in dict.fromkeys(aspect for each in apart.values() for aspect in each):
+    aspects_by_pair = {
+        (one, other): _aspects(hosts[one], hosts[other]) for one in hosts for other in hosts if one < other
+    }
+    for aspect in dict.fromkeys(aspect for each in aspects_by_pair.values() for aspect in each):
         groups: list[list[NodeId]] = []
-        # A node that differs from none of the others cannot tell.
-        for name in sorted({name for pair, aspects in apart.items() if aspect in aspects for name in pair}):
-            group = next((each for each in groups if all(aspect not in apart[other, name] for other in each)), [])
-            if not group:
+        # A node that differs from none of the others does not report this aspect, so it is in no group.
+        for name in sorted({name for pair, aspects in aspects_by_pair.items() if aspect in aspects for name in pair}):
+            group = next(
+                (each for each in groups if all(aspect not in aspects_by_pair[other, name] for other in each)), []
+            )
+            if not group:  # The node agrees with no group so far.
                 groups.append(group)
             group.append(name)
         yield Difference(aspect, groups)
@@ -152,6 +161,7 @@ def warning(reports: Mapping[NodeId, Report]) -> str:
 
 
 def _group_text(aspect: str, group: Sequence[NodeId], report: Report) -> str:
+    """Return the names of the nodes in a group, after their value if the aspect has a short one."""
     job = reported_job(report)
     shown = {"release": report.release, "grace": f"{job.grace_ms / 1_000:g} s"}
     shown["stop_grace"] = "none" if job.stop_grace_ms is None else f"{job.stop_grace_ms / 1_000:g} s"
@@ -162,7 +172,7 @@ def _group_text(aspect: str, group: Sequence[NodeId], report: Report) -> str:
 
 
 def _aspects(one: _Host, other: _Host) -> list[str]:
-    """Return in what two hosts differ. Of a script that only one has, that is only the command."""
+    """Return the aspects in which two hosts differ. If only one has a script, only its command counts."""
     found = []
     for key in differing_keys(one.values, other.values, but=MAY_DIFFER_BETWEEN_HOSTS):
         event, _, name = key.rpartition(".")
@@ -176,7 +186,7 @@ def _aspects(one: _Host, other: _Host) -> list[str]:
 
 
 def _aspect_of(key: str) -> str:
-    if key.endswith(_IN_FILE):  # The scripts usually share one file.
+    if key.endswith(_ENV_FILE_CONTENT):  # The scripts usually share one file.
         return "env_file"
     if key.startswith("check.") and key != "check.env":
         return "check"
@@ -188,7 +198,7 @@ def _is_same_command(event: str, one: _Host, other: _Host) -> bool:
     words = _words(one.values.get(f"{event}.command"))
     others = _words(other.values.get(f"{event}.command"))
     return len(words) == len(others) and all(
-        _forms(word, one, event) & _forms(counterpart, other, event)
+        _spellings(word, one, event) & _spellings(counterpart, other, event)
         for word, counterpart in zip(words, others, strict=True)
     )
 
@@ -204,7 +214,7 @@ def _words(command: Command | None) -> list[str]:
     return words
 
 
-def _forms(word: str, host: _Host, event: str) -> set[str]:
+def _spellings(word: str, host: _Host, event: str) -> set[str]:
     """Return a word as it is, and with its paths made relative to the script's directory and to the project."""
     home = os.path.dirname(host.file)
     project = os.path.dirname(home) if os.path.basename(home) == RUN_DIRECTORY else home

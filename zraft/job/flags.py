@@ -1,4 +1,4 @@
-"""Makes a `JobEdit` of the flags as they were typed: looks for their files, and checks their values."""
+"""Turns the job's flags, as they were typed, into a `JobEdit`: looks for their files, and checks their values."""
 
 import json
 import os
@@ -44,24 +44,24 @@ def parse_flags(
     job: Sequence[str] | None = None,
     run_directory: Path | None = None,
 ) -> JobEdit:
-    """Return what the texts of the flags mean in the working directory; raise `ConfigError` if nothing."""
+    """Return what the texts of the flags mean in the working directory; raise `ConfigError` if one is invalid."""
     if job is not None and leader is not None:
         raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one job")
     if check is not None and leader_check is not None:
         raise ConfigError("--check and --leader-check exclude each other: a node has one health check")
     has_paths = any((job, leader, follower, check, leader_check, power_off, env_file, cwd))
-    shell = typed_directory(run_directory) if has_paths else ""
-    here = shell if cwd is None else _directory(cwd, shell)
-    if cwd is not None and os.path.realpath(here) == os.path.realpath(shell):
-        shell = here  # Under sudo and Ansible, only the flag knows the link.
-    script = None if leader is None else _script(leader, "--leader-script", here)
+    shell_directory = typed_directory(run_directory) if has_paths else ""
+    script_directory = shell_directory if cwd is None else _directory(cwd, shell_directory)
+    if cwd is not None and os.path.realpath(script_directory) == os.path.realpath(shell_directory):
+        shell_directory = script_directory  # Under sudo and Ansible, $PWD lacks the link that --cwd names.
+    script = None if leader is None else _script(leader, "--leader-script", script_directory)
     return JobEdit(
-        leader=script if job is None else _job(job, here),
-        follower=None if follower is None else _script(follower, "--follower-script", here),
+        leader=script if job is None else _job(job, script_directory),
+        follower=None if follower is None else _script(follower, "--follower-script", script_directory),
         mode=mode,
-        check=None if check is None else _check(check, "--check", here),
-        leader_check=None if leader_check is None else _check(leader_check, "--leader-check", here),
-        env_file=None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, shell),
+        check=None if check is None else _check(check, "--check", script_directory),
+        leader_check=None if leader_check is None else _check(leader_check, "--leader-check", script_directory),
+        env_file=None if env_file is None else _env_file(env_file, shell_directory),
         start_period_s=_seconds(start_period_s, "--start-period", 0),
         grace_s=_seconds(grace_s, "--grace", 0.001),
         stop_grace_s=None if stop_grace is None else _stop_grace(stop_grace),
@@ -69,9 +69,9 @@ def parse_flags(
         on_success=None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
         stop_signal=None if stop_signal is None else _stop_signal(stop_signal),
         signal_to=None if signal_to is None else _keyword(signal_to, SignalTo, "--signal-to"),
-        power_off=None if power_off is None else _script(power_off, "--power-off-script", here),
+        power_off=None if power_off is None else _script(power_off, "--power-off-script", script_directory),
         on_power_off_failure=None if on_power_off_failure is None else _on_power_off_failure(on_power_off_failure),
-        cwd=None if cwd is None else Path(here),
+        cwd=None if cwd is None else Path(script_directory),
     ).with_implied()
 
 
@@ -83,7 +83,11 @@ def as_words(edit: JobEdit) -> str:
 
 
 def _script(text: str, flag: str, here: str) -> Given:
-    """Return what a flag names. A file comes first, then a path that lacks its file; all else is for the shell."""
+    """Return what the text of a flag means: ``none``, a path, or a line for the shell.
+
+    It is a path if that file exists, or if it is a single word with a slash. But a directory does not hide a program of
+    the same name on the PATH.
+    """
     if _is_none(text):
         return NONE
     if not text.strip():
@@ -105,12 +109,18 @@ def _directory(text: str, shell: str) -> str:
     return directory
 
 
+def _env_file(text: str, shell: str) -> Path | Literal["none"]:
+    return NONE if _is_none(text) else typed_path(text, shell)
+
+
 def _check(text: str, flag: str, here: str) -> Given:
+    """Do the same as `_script` for a health check, which replaces its shell if it is one program."""
     script = _script(text, flag, here)
     return script._replace(line=with_exec(script.line)) if isinstance(script, TypedLine) else script
 
 
 def _job(words: Sequence[str], here: str) -> TypedLine:
+    """Return the line for the shell that runs exactly the words of ``-- CMD``."""
     if not (line := exec_line(words)):
         raise ConfigError(f"{JOB}: there is no command after --; name one, such as: -- python3 job.py")
     if " " in words[0] and not words[1:] and not which(words[0]):
@@ -121,6 +131,7 @@ def _job(words: Sequence[str], here: str) -> TypedLine:
 
 
 def _checked(command: TypedLine, flag: str) -> TypedLine:
+    """Return the command; raise `ConfigError` if it is not UTF-8, or is too long."""
     if any("\ud800" <= each <= "\udfff" for each in command.line + command.cwd):
         raise ConfigError(f"{flag}: the command or this directory's name is not UTF-8; put the command into a file")
     if command.is_job and len(json.dumps(command.line)) > _JOB_BYTES_MAX:

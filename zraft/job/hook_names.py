@@ -1,4 +1,4 @@
-"""What users call the scripts of a job. No I/O."""
+"""The names of the hooks and of the health check in messages. No I/O."""
 
 from zraft.config.job.definition import Job, Mode, mode_of
 
@@ -9,7 +9,7 @@ def hook_name(event: str) -> str:
 
 
 def name_in(job: Job, event: str) -> str:
-    """Do the same, but return ``job`` for a leader hook that is the service itself, and does not just start one."""
+    """Return `hook_name`, or ``job`` for a leader hook that is the service itself, and does not just start one."""
     if event != "leader" or job.leader is None:
         return hook_name(event)
     return "job" if mode_of(job.leader) is Mode.SERVICE else hook_name(event)

@@ -26,7 +26,7 @@ class Difference(NamedTuple):
 
 
 def values_of(settings: Config, record: JobRecord) -> Values:
-    """Return the job of a configuration for people and JSON. Of variables, that has only the names."""
+    """Return the job of a configuration by key, for display and JSON. Variables appear without their values."""
     values: Values = {}
     job = Job.of(settings.hooks)
     for key, value in compare.values_of(job).items():
@@ -65,6 +65,7 @@ def shown(value: Any) -> str:
 
 
 def _value(values: Values, key: str) -> Any:
+    """Return the value of a key. For a script that exists, a missing key has its default."""
     event, _, name = key.partition(".")
     if key in values or f"{event}.command" not in values:
         return values.get(key)
@@ -72,7 +73,7 @@ def _value(values: Values, key: str) -> Any:
 
 
 def _program(settings: Config, path: str) -> str | None:
-    """Return where the job's program is on the saved `path`; None if it is not found by that."""
+    """Return where the job's program is on the saved `path`; None if it is not there, or is not searched on it."""
     job = Job.of(settings.hooks).leader
     if job is None or not job.inherit_env or not (line := job.line) or _may_set_path(job):
         return None

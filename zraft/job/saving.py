@@ -1,4 +1,8 @@
-"""Puts the flags of ``cluster up`` and ``join`` into the text of a file, and says what that replaces or cannot keep."""
+"""Saves the job's flags of ``cluster up`` and ``join`` in the text of a configuration file.
+
+It also returns notes for the user: on saved settings that the flags replace, and on flags that count only for this
+start.
+"""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -27,10 +31,14 @@ _NAMES = {
     "stop_signal": "stop_signal of the leader hook",
     "signal_to": "sigterm of the leader hook",
 }
+"""What the notes call each field of `JobEdit` that is a setting, and not a command."""
 
 
 def written_in(file: Path, text: str, edit: JobEdit) -> tuple[str, tuple[str, ...]]:
-    """Return the text of `file` with an edit, if its format allows that, and notes on what the edit replaces."""
+    """Return the text of `file` with the edit applied, and notes on what the edit replaces.
+
+    If the file's layout does not allow the edit, the text is unchanged.
+    """
     if not edit.flags:
         return text, ()
     before = Job.of(load_file_alone(str(file), text).hooks)
@@ -44,22 +52,26 @@ def written_in(file: Path, text: str, edit: JobEdit) -> tuple[str, tuple[str, ..
 
 
 def unkept(file: Path, text: str, edit: JobEdit, environment: Mapping[str, str]) -> dict[str, str]:
-    """Return a note, by key, for each flag that a start without flags would not follow; empty for implied keys."""
+    """Return a note, by key, for each flag that a later start without flags would not follow.
+
+    That happens if `text` does not have the flag's value, or a variable overrides it. A key that ``-- CMD`` only
+    implies gets an empty note.
+    """
     if not edit.flags:
         return {}
-    plain = config.load(file, text=text, env=Additions().added_to(environment))
+    without_flags = config.load(file, text=text, env=Additions().added_to(environment))
     notes = {}
-    job = Job.of(plain.hooks)
+    job = Job.of(without_flags.hooks)
     for key, step in steps_of(edit).items():
         before = job
         job = step.edit.apply(before)
         changed = [name for name in Job.__struct_fields__ if getattr(before, name) != getattr(job, name)]
         if changed and step.field in edit.flags:
-            what, other = _setting(key, step, Job.of(plain.hooks), changed[0])
+            what, saved_value = _setting(key, step, Job.of(without_flags.hooks), changed[0])
             why = f"for this start only; {file}"
-            if variable := plain.origins.get(f"hooks.{changed[0]}"):
+            if variable := without_flags.origins.get(f"hooks.{changed[0]}"):
                 why = f"but without the flag, {variable} beats the file, and"
-            notes[key] = f"note: {what}: {step.text}, {why} names {other or NONE}"
+            notes[key] = f"note: {what}: {step.text}, {why} names {saved_value or NONE}"
         elif changed:
             notes[key] = ""
     return notes
@@ -75,7 +87,10 @@ def _setting(key: str, step: Step, job: Job, part: str) -> tuple[str, str | None
 
 
 def _losses(before: Job, after: Job) -> Iterator[str]:
-    """Yield what flags take from the saved scripts, apart from a plain path that another script replaces."""
+    """Yield a note for each saved script or setting that the flags remove or replace.
+
+    A plain path that another script replaces gets no note.
+    """
     for event, old in before.scripts.items():
         new = after.scripts.get(event)
         if new is None:

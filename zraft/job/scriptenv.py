@@ -1,4 +1,4 @@
-"""The user, the working directory and the variables with which a script runs."""
+"""The user, the working directory and the variables with which a script runs: a hook, or the health check."""
 
 import json
 import os
@@ -20,11 +20,11 @@ from zraft.system.links import PROJECT_PATH, is_below
 ENV_FILE_BYTES_MAX = 1 << 16
 """The size limit for the variables in an `env_file`. Each order to the guard carries them."""
 INHERITED_BYTES_MAX = 1 << 18
-"""The same for inherited variables, as JSON."""
+"""The size limit for inherited variables, as JSON."""
 SAFE_PATH = {"PYTHONSAFEPATH": "set-by-zraft"}
-"""For zraft's own processes. Python takes any value; this one tells that a job must not inherit it."""
+"""The variable that zraft sets for its own processes. Python takes any value; this one marks it as not for the job."""
 SHIM_DIRECTORY = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "hooks", "bin")
-"""A directory for PATH with only the programs of zraft. That of a virtual environment would also bring ``python``."""
+"""A directory for PATH with only zraft's programs. A virtual environment's ``bin`` would also add its ``python``."""
 _SHELL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where a shell searches without a PATH."""
 
@@ -52,7 +52,11 @@ class Account(NamedTuple):
         return [step for step in steps if not self._may(os.stat(step), os.X_OK if os.path.isdir(step) else right)]
 
     def _may(self, info: os.stat_result, right: int) -> bool:
-        shift = 6 if info.st_uid == self.uid else 3 if info.st_gid in (self.gid, *self.groups) else 0
+        """Return whether the mode of a file gives this user a right, by its bits for owner, group or others."""
+        if info.st_uid == self.uid:
+            shift = 6
+        else:
+            shift = 3 if info.st_gid in (self.gid, *self.groups) else 0
         return bool(info.st_mode >> shift & right)
 
 
@@ -106,8 +110,10 @@ class ScriptEnvironment(NamedTuple):
             cwd = "/"  # As under systemd. A run directory is closed to other users.
         env = ({} if account is None else account.environment) | _read(program.env_file) | program.env
         path_env = _path_env(env.get("PATH", saved_path or os.environ.get("PATH")))
-        if saved_path and (further := [each for each in project_entries(config) if not is_below(each, [cwd or ""])]):
-            path_env[PROJECT_PATH] = os.pathsep.join(further)
+        if saved_path and (
+            outside_cwd := [each for each in project_entries(config) if not is_below(each, [cwd or ""])]
+        ):
+            path_env[PROJECT_PATH] = os.pathsep.join(outside_cwd)
         return cls(account, cwd, env, path_env)
 
     @property
@@ -129,10 +135,10 @@ def inherited(of_node: Mapping[str, str]) -> dict[str, str]:
 
 
 def with_all_variables(argv: list[str], env: dict[str, str], cwd: str) -> tuple[list[str], dict[str, str]]:
-    """Return a command line and its variables, changed if need be so that the program gets all of these.
+    """Return a command line and its variables, changed if necessary so that the program gets every variable.
 
     A job is saved as a line for ``/bin/sh``, but dash drops variables with names such as ``spring.profiles.active``.
-    If there are any, a line that only becomes one program is therefore started by ``env``, without the shell.
+    If there are any, a line that only execs one program is therefore started by ``env``, without the shell.
     """
     if all(name.isascii() and name.isidentifier() for name in env):
         return argv, env

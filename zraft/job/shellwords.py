@@ -30,10 +30,15 @@ _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*=")
 _PREFIXES = ("!", "{", "}", "if", "then", "elif", "else", "fi", "while", "until", "do", "done", "exec", "env", "nohup")
 """Words that may stand before a program, and are left out."""
 _VARIABLE = re.compile(r"\$\{?([A-Za-z_]\w*)")
+"""A use of a variable, such as ``$NAME`` or ``${NAME}``."""
 _LITERAL = re.compile(r"""\\.|'[^']*+'|(?P<double>"(?:\\.|[^"\\])*+")""")
+"""An escaped character, or a quoted text."""
 _SETTING = re.compile(r"(?<![\w-])(?:(\w++)=(?![^ ]*\$\{?\1\b)|for (\w+)|read ([\w -]+))")
+"""What sets a variable: an assignment that does not read the same variable, ``for``, or ``read``."""
 _INNER_LINE = re.compile(r"""\bsh -[a-z]*c '((?:[^']|'"'"')*+)'""")
+"""The line in ``sh -c '...'``."""
 _PLAIN = re.compile(r"""[^\s;&|<>()'"\\$`*?\[#~=]+""")
+"""A word without any character that is special to the shell."""
 _INTERPRETER = re.compile(r"(python|pypy|ruby|perl|php)[0-9.]*|(ba|da|z)?sh|node")
 _SWITCH = re.compile(r"-[uBOvwx]+")
 """Options that take no value in any interpreter, and leave its first operand a file."""
@@ -76,13 +81,13 @@ def is_plain_word(text: str) -> bool:
 
 
 def exec_line(words: Sequence[str]) -> str:
-    """Return a line by which the shell becomes a program with exactly these words; empty if they name no program.
+    """Return a shell line that execs a program with exactly these words; empty if they name no program.
 
     As in a Procfile, assignments and ``exec`` may come first.
     """
-    settings = [word.partition("=") for word in takewhile(_ASSIGNMENT.match, words)]
-    command = [*dropwhile(lambda word: word == "exec", words[len(settings) :])]
-    env = ["env", *(f"{name}={shlex.quote(value)}" for name, _, value in settings)] if settings else []
+    assignments = [word.partition("=") for word in takewhile(_ASSIGNMENT.match, words)]
+    command = [*dropwhile(lambda word: word == "exec", words[len(assignments) :])]
+    env = ["env", *(f"{name}={shlex.quote(value)}" for name, _, value in assignments)] if assignments else []
     return " ".join(["exec", *env, shlex.join(command)]) if command and command[0] else ""
 
 
@@ -97,7 +102,10 @@ def words_of_exec_line(line: str) -> list[str]:
 
 
 def only_program(line: str) -> tuple[int, str] | None:
-    """Return position and name of the program if a line is one simple command, and that name is known."""
+    """Return the position and the name of the program if a line is one simple command; else None.
+
+    The name is empty if only the running shell knows it.
+    """
     tokens = [*_TOKEN.finditer(line.rstrip())]
     first = next(each for each in tokens if not _ASSIGNMENT.match(each["word"] or ""))
     if any(each["operator"] for each in tokens) or not first["word"] or _NESTED.search(line[: first.end()]):
@@ -123,7 +131,7 @@ def without_waiting_shell(argv: Sequence[str]) -> list[str]:
 
 
 def has_bash_redirection(line: str) -> bool:
-    """Return whether a line has ``&>`` outside quotes, or so in the text of its ``sh -c '...'``."""
+    """Return whether ``&>`` occurs outside quotes in a line, or in the inner line of its ``sh -c '...'``."""
     lines = [line, *(each.replace("""'"'"'""", "'") for each in _INNER_LINE.findall(line))]
     return any(
         token["operator"] == "&" and each.startswith(">", token.end())
@@ -133,11 +141,14 @@ def has_bash_redirection(line: str) -> bool:
 
 
 def variables_read(line: str) -> dict[str, bool]:
-    """Return the variables that a line reads and does not set, each with whether this shell itself expands it."""
+    """Return the variables that a line reads and does not set.
+
+    The value is True if this shell expands the variable, and False if it is only passed on, as in single quotes.
+    """
     words = " ".join(token["word"] or ";" for token in _TOKEN.finditer(line))
     expanded = {*_VARIABLE.findall(_LITERAL.sub(lambda found: re.sub(r"\\.", "", found["double"] or " "), words))}
-    own = {name for found in _SETTING.findall(words) for name in "".join(found).split()}
-    return {name: name in expanded for name in _VARIABLE.findall(words) if name not in own}
+    set_by_line = {name for found in _SETTING.findall(words) for name in "".join(found).split()}
+    return {name: name in expanded for name in _VARIABLE.findall(words) if name not in set_by_line}
 
 
 def has_pipeline(line: str) -> bool:
@@ -159,26 +170,27 @@ def without_values(line: str) -> str | None:
 def simple_commands(line: str) -> Iterator[SimpleCommand]:
     """Yield the simple commands of a valid line, up to its first substitution or here-document."""
     nested = _NESTED.search(line)
-    line = line if nested is None else f"{line[: nested.start()]}$"  # So the word that it begins in is unknown.
+    line = line if nested is None else f"{line[: nested.start()]}$"  # The $ makes the cut word unknown.
     command = SimpleCommand([], [], "")
-    is_target = False
+    is_redirection_target = False
     at = 0
     while (token := _TOKEN.match(line, at)) and token.lastgroup:
         at = token.end()
         if token["operator"]:
             yield command._replace(end=token["operator"])
             command = SimpleCommand([], [], "")
-        elif token["word"] and not is_target and (command.words or token["word"] not in _PREFIXES):
+        elif token["word"] and not is_redirection_target and (command.words or token["word"] not in _PREFIXES):
             if not command.words and _ASSIGNMENT.match(token["word"]):
                 command.assignments.append(token["word"])
             else:
                 command.words.append(_value(token["word"]))
-        is_target = bool(token["redirection"])
+        is_redirection_target = bool(token["redirection"])
     yield command
 
 
 def wrapped_command(program: str, arguments: Sequence[str | None]) -> list[str | None]:
     """Return the command that a wrapper such as ``timeout 60`` runs; empty for other programs, or unusual options."""
+    # One blank follows each word, so the blanks in a match count the wrapper's own arguments.
     words = "".join(f"{each} " if each and " " not in each else "$ " for each in arguments)
     found = _WRAPPERS[program].match(words) if program in _WRAPPERS else None
     inner = [*arguments[found[0].count(" ") :]] if found else []
@@ -239,6 +251,7 @@ def _without_value(token: re.Match[str]) -> str:
 
 
 def _value(word: str) -> str | None:
+    """Return a word without its quotes; None if only the running shell knows its value."""
     if _EXPANDED.search(word.replace("\\ ", "")):
         return None
     (value,) = shlex.split(word)

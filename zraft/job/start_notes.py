@@ -1,4 +1,7 @@
-"""What ``cluster up``, ``init`` and ``join`` say if the job that will run may not be the one that the user means."""
+"""The notes that ``cluster up``, ``init`` and ``join`` print if the job may not be the one that the user means.
+
+Each public function looks for one kind of surprise, and returns its notes. A *script* is a hook, or the health check.
+"""
 
 import os
 import shlex
@@ -27,7 +30,10 @@ _SYSTEM_TREES = ("/usr/bin", "/usr/sbin", "/usr/lib", "/usr/local/opt", "/opt/ho
 
 
 def replacements(file: Path, text: str, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> list[str]:
-    """Return what the flags keep of the job in `text`, and what they change unseen. Call it before they are saved."""
+    """Return notes on saved settings that a new command keeps, and on a program that a new PATH replaces.
+
+    `text` is the configuration before the flags are saved, and `shell` the current environment.
+    """
     if not edit.flags:
         return []
     before = load_file_alone(str(file), text)
@@ -35,6 +41,7 @@ def replacements(file: Path, text: str, after: Config, edit: JobEdit, shell: Map
 
 
 def _kept_settings(before: Config, edit: JobEdit) -> Iterator[str]:
+    """Yield a note for each script that gets a new command, but keeps settings of the old one."""
     saved = Job.of(before.hooks)
     for event, new in edit.apply(saved).scripts.items():
         old = saved.scripts.get(event)
@@ -84,7 +91,7 @@ def _moved_program(before: Config, after: Config, edit: JobEdit, shell: Mapping[
         return
     old = programs_named(name, saved_path, job.cwd)
     new = programs_named(name, shell.get("PATH", os.defpath), job.cwd)
-    # The directories count, since the python of each virtual environment is a link to the same program.
+    # Compare the directories, since the python of each virtual environment is a link to the same program.
     if old and new and not os.path.samefile(os.path.dirname(old[0]), os.path.dirname(new[0])):
         yield (
             f"the job now runs {new[0]} instead of {old[0]}, since this shell's PATH replaces the saved one; to go"
@@ -117,30 +124,31 @@ def signalled_children(settings: Config, edit: JobEdit) -> list[str]:
 
 
 def scripts_behind_link(settings: Config) -> list[str]:
-    """Return a warning if a script of a pair is behind a link, such as ``current``, and would follow its switch.
+    """Return a warning if a deployment could make the follower hook run from another release than the leader hook.
 
-    Only the links of the working directory keep a cleanup in the release of its run, and only for its program and for
-    relative paths.
+    That happens if a hook's path leads through a symbolic link such as ``current``, which the deployment switches.
+    zraft remembers only the links of the working directory for the cleanup, and applies them only to the hook's program
+    and to relative paths.
     """
     job = Job.of(settings.hooks)
-    cleaners = [each for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
-    if job.leader is None or not bundled.is_own(job.leader) or not cleaners:
+    cleanup_hooks = [each for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
+    if job.leader is None or not bundled.is_own(job.leader) or not cleanup_hooks:
         return []
     if mode_of(job.leader) not in (None, Mode.ONESHOT):
         return []
-    links = (_link_outside_of_directory(each, settings) for each in (*cleaners, job.leader))
+    links = (_link_outside_of_directory(each, settings) for each in (*cleanup_hooks, job.leader))
     harm = "After a switch of that link, the new release's follower hook would have to stop the old service."
     if link := next(filter(None, links), None):
         fix = f"To prevent that, add --cwd {shlex.quote(link)}"
         return [f"a hook is behind the link {link}, but its working directory is not. {harm} {fix}"]
-    if path := next(filter(None, map(_absolute_path_behind_link, cleaners)), None):
+    if path := next(filter(None, map(_absolute_path_behind_link, cleanup_hooks)), None):
         fix = "To prevent that, write the path relative to --cwd"
         return [f"a hook's command has the absolute path {path}, which leads through a link. {harm} {fix}"]
     return []
 
 
 def _absolute_path_behind_link(hook: Hook) -> str | None:
-    """Return the path of a hook's script if it has a link, and is absolute but only an argument or in a shell line."""
+    """Return the absolute path of a hook's code if it leads through a link, and is an argument or in a shell line."""
     files = [] if hook.command is None else code_files(hook.command)
     if not files or not os.path.isabs(files[0]) or files[0] == hook.argv[0]:
         return None
@@ -168,7 +176,7 @@ def _links_on_way_to(directory: Path) -> list[Path]:
 
 
 def old_project(file: Path, settings: Config) -> list[str]:
-    """Return a note if the run directory of `file` has left its project without a link, and the job stays there."""
+    """Return a note if the run directory was moved out of its project, while the job still runs that project's code."""
     job = Job.of(settings.hooks).leader
     if job is None or job.command is None or bundled.is_default(job):
         return []

@@ -1,5 +1,7 @@
 """Checks a script before it runs, so that a mistake shows at once and not at a failover. Nothing here runs a script.
 
+A *script* is a hook, or the health check.
+
 1. `startcheck`: whether each script can be run. `permissions`: whether other users could replace it.
 2. `shellcheck`: the same for scripts that are command lines. `address_check`: the hooks for floating IPs.
 3. `process_search` warns of a health check that would find zraft itself, and `jobshell` of variables that the job

@@ -1,4 +1,4 @@
-"""Checks the hooks for floating IPs, which people edit to change an address."""
+"""Checks the calls of ``zraft-floating-ip`` in the hooks, which users edit by hand to change an address."""
 
 from collections.abc import Iterator
 
@@ -9,7 +9,7 @@ from zraft.job.scriptenv import ScriptEnvironment
 
 
 def address_warnings(config: Config) -> Iterator[str]:
-    """Yield the mistakes in the calls of ``zraft-floating-ip``, for a configuration whose users and files are valid."""
+    """Yield the mistakes in those calls. The users and files of the configuration must have passed their checks."""
     scripts = Job.of(config.hooks).scripts
     calls = {
         event: call for event in ("leader", "follower") if event in scripts and (call := scripts[event].floating_ips)

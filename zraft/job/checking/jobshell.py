@@ -1,4 +1,9 @@
-"""Compares the environment of a start with the shell in which the job was given, which `JobRecord` remembers."""
+"""Warns if a node starts in another environment than the shell in which the job was given.
+
+To *give* the job is to pass ``-- CMD`` to a command such as ``zraft job set``. `JobRecord` then remembers that shell's
+PATH, and the names of its variables. A later start, as under systemd, may lack those variables, or find another
+program.
+"""
 
 import os
 import re
@@ -11,7 +16,7 @@ from zraft.config.job.job_record import JobRecord, project_entries
 from zraft.job.scriptenv import ScriptEnvironment, inherited
 from zraft.system.links import is_below
 
-_OF_A_SESSION = re.compile(
+_SESSION_VARIABLES = re.compile(
     r"""PATH|HOME|USER|LOGNAME|SHELL|HOSTNAME|MAIL|MOTD_SHOWN|LANG|LANGUAGE|LC_\w+|TMPDIR|SUDO_\w+
     |SSH_(TTY|CLIENT|CONNECTION|AUTH_SOCK|AGENT_PID|ASKPASS)|GPG_(TTY|AGENT_INFO)
     |_|PWD|OLDPWD|SHLVL|PS[0-4]|PROMPT_COMMAND|HIST(SIZE|FILE|FILESIZE|CONTROL|TIMEFORMAT)|BASH_FUNC_.*|ZSH|ZDOTDIR
@@ -23,14 +28,17 @@ _OF_A_SESSION = re.compile(
     |VIRTUAL_ENV(_PROMPT)?|_OLD_VIRTUAL_\w+|CONDA_(SHLVL|PROMPT_MODIFIER)|PYTHONUNBUFFERED""",
     re.VERBOSE,
 )
-"""The variables of a login, a shell, a terminal or a desktop. A virtual environment needs only its part of the PATH."""
+"""The variables of a login, a shell, a terminal or a desktop, which are not recorded.
+
+Those of a virtual environment are among them, since the job needs only its part of the PATH.
+"""
 
 
 def record_of(environment: Mapping[str, str], edit: JobEdit) -> JobRecord | None:
-    """Return what to remember of the environment in which ``-- CMD`` is given; None without that."""
+    """Return what to remember of the environment in which ``-- CMD`` is given; None if `edit` has no ``-- CMD``."""
     if (job := edit.job_line) is None:
         return None
-    names = tuple(name for name in inherited(environment) if not _OF_A_SESSION.fullmatch(name))
+    names = tuple(name for name in inherited(environment) if not _SESSION_VARIABLES.fullmatch(name))
     path = environment.get("PATH")
     name = _searched_program(job.line)
     directories = path.split(os.pathsep) if path and name else []
@@ -90,8 +98,9 @@ def other_program_warning(config: Config, environment: Mapping[str, str]) -> str
         return ""
     if not (name := _searched_program(job.line or "")):
         return ""
+    # The first match on the saved PATH, and that on the PATH of this start; each in a list, which may be empty.
     runs, other = (programs_named(name, each, job.cwd or os.path.dirname(config.path))[:1] for each in (saved, path))
-    # The directories count, since the python of each virtual environment is a link to the same program.
+    # Compare the directories, since the python of each virtual environment is a link to the same program.
     if not other or (runs and os.path.samefile(os.path.dirname(runs[0]), os.path.dirname(other[0]))):
         return ""
     what = f"the job runs {runs[0]}, from" if runs else f"{name} is not on"
@@ -102,7 +111,10 @@ def other_program_warning(config: Config, environment: Mapping[str, str]) -> str
 
 
 def project_program(config: Config) -> str | None:
-    """Return the file in the project as which the saved PATH found the job's program, unless the user sets PATH."""
+    """Return the file as which the saved PATH found the job's program, if that file is inside the project.
+
+    Return None if the user has since changed the program, or sets PATH for the job.
+    """
     job = Job.of(config.hooks).leader
     if job is None or not job.inherit_env or (record := JobRecord.of(config)).program_directory is None:
         return None
@@ -135,7 +147,8 @@ def substitute_warning(config: Config) -> str:
 
 def node_warnings(config: Config, environment: Mapping[str, str]) -> list[str]:
     """Return what a job lacks on a node with this environment, although it may start."""
-    substitute = "" if project_program(config) else substitute_warning(config)  # The preflight check has that one.
+    # The preflight check reports a missing program of the project.
+    substitute = "" if project_program(config) else substitute_warning(config)
     return [*filter(None, (substitute, lost_variables_warning(config, environment)))]
 
 

@@ -2,6 +2,8 @@
 
 A user who can write a script, or replace it through one of the directories and links on its path, can run any command
 as the user of the node. So the whole path is checked, not only the file.
+
+A *script* is the file of a hook, or of the health check.
 """
 
 import os
@@ -76,7 +78,7 @@ def describe(flaws: Iterable[Flaw]) -> str:
 
 
 def has_no_modes(flaws: Iterable[Flaw]) -> bool:
-    """Return whether a flawed file is on a file system without modes, where chmod and chown are no cure."""
+    """Return whether a flawed file is on a file system without modes, where chmod and chown cannot fix it."""
     return any(lacks_modes(os.path.dirname(flaw.path)) for flaw in flaws if flaw.is_error and os.path.isfile(flaw.path))
 
 

@@ -16,14 +16,20 @@ from zraft.config.job.definition import Check, Job
 
 _SEARCHERS = ("pgrep", "pkill")
 _FULL = re.compile(r"--full|-[a-z]*f[a-z]*")
+"""The option with which pgrep and pkill search whole command lines."""
 _EXACT = re.compile(r"--exact|-[a-z]*x[a-z]*")
 _END = re.compile(r"[;&|<>()`]+")
+"""A shell operator, which ends the arguments of a command."""
 _DESCRIPTOR = re.compile(r"(?<=\s)[0-9](?=[<>])")
+"""The number in a redirection such as ``2>``, which is no argument."""
 _SEARCHED_BYTES = 1 << 14
 
 
 def search_warnings(config: Config, own_line: Sequence[str]) -> list[str]:
-    """Return a warning if the check would find a process of zraft. `own_line` is that of a command that runs on."""
+    """Return a warning if the check would find a process of zraft.
+
+    `own_line` is the command line of this process if it keeps running, and else empty.
+    """
     job = Job.of(config.hooks)
     if job.check is None:
         return []
@@ -53,7 +59,7 @@ def _text_of(check: Check) -> str:
 
 
 def _searches(text: str) -> Iterator[tuple[str, str]]:
-    """Yield the program and the pattern of each search in whole command lines."""
+    """Yield the program and the pattern of each ``pgrep -f`` or ``pkill -f`` in a text for the shell."""
     for line in text.splitlines():
         words = _words(line)
         for at, word in enumerate(words):

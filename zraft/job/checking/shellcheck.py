@@ -1,7 +1,7 @@
-"""Checks the scripts that are command lines for the shell, so that a typo shows at the start and not at a failover.
+"""Checks the hooks and health checks that are shell lines, so that a typo shows at the start and not at a failover.
 
 Nothing of a command is run. So the check follows a line only as far as it can know the directory and the PATH, and
-skips words with variables or patterns. A node refuses to start only if the shell is missing (`programs`).
+skips words with variables or patterns. A node refuses to start only if the shell is missing (`startcheck`).
 While it runs, `preflight` checks what is certain.
 """
 
@@ -28,7 +28,7 @@ from zraft.system.modes import lacks_modes
 
 _LOOK_UP = 'command -v -- "$0"'
 _OPAQUE = (".", "eval", "alias", "case", "command", "type", "which", "hash", "[", "test")
-"""After these, a program may be found in another way, or may be missing on purpose."""
+"""The check stops at these commands: a later program may be found in another way, or may be missing on purpose."""
 _WITHOUT_EFFECT = (":", "cd", "date", "echo", "export", "for", "printf", "set", "sleep", "trap", "true", "umask")
 """Without a redirection, these create no file for a later command."""
 
@@ -43,18 +43,18 @@ def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[
     warnings: list[str] = []
     for event, script in Job.of(config.hooks).scripts.items():
         if (line := script.line) is not None:
-            found = _Walk(script, config)
-            found.follow(line)
+            walk = _Walk(script, config)
+            walk.follow(line)
             option = flags.get(event) or config.origins.get(f"hooks.{event}", f"hooks.{event}")
-            (errors if event in flags else warnings).extend(f"{option}: {each}" for each in found.mistakes[:1])
-            warnings += [f"{option}: {each}" for each in found.doubts]
-            if found.flaws and config.hooks.check_permissions and not _is_said_at_start(found.flaws, config):
-                warnings.append(f"{option}: {describe(found.flaws)}")
+            (errors if event in flags else warnings).extend(f"{option}: {each}" for each in walk.mistakes[:1])
+            warnings += [f"{option}: {each}" for each in walk.doubts]
+            if walk.flaws and config.hooks.check_permissions and not _is_covered_by_data_warning(walk.flaws, config):
+                warnings.append(f"{option}: {describe(walk.flaws)}")
     return errors, warnings
 
 
-def _is_said_at_start(flaws: Sequence[Flaw], config: Config) -> bool:
-    """Return whether the warning about data without modes covers these flaws too."""
+def _is_covered_by_data_warning(flaws: Sequence[Flaw], config: Config) -> bool:
+    """Return whether the start already warns that the data is on a file system without modes, as these files are."""
     data = Path(config.storage.directory)
     return has_no_modes(flaws) and lacks_modes(next(filter(os.path.exists, (data, *data.parents))))
 
@@ -92,11 +92,14 @@ class _Walk:
         self._may_create = False
         """Whether an earlier program of the line may create the files of a later one."""
         self.mistakes: list[str] = []
+        """What is certain to make the line fail."""
         self.doubts: list[str] = []
+        """What may make it fail."""
         self.flaws: list[Flaw] = []
         """How other users could replace the files that the line runs."""
 
     def follow(self, line: str) -> None:
+        """Check the syntax of a line, and then its commands, as far as they can be followed."""
         if (parsed := self._ask_shell("-n", "-c", line)).returncode:
             why = parsed.stderr.strip().removeprefix(f"{SHELL[0]}: ")
             self.mistakes.append(f"{line}: is no file, and no command for {SHELL[0]}: line {why}")
@@ -112,9 +115,10 @@ class _Walk:
     def _step(self, command: SimpleCommand, line: str) -> bool:
         """Check one command; return whether the next one can be checked too."""
         words = command.words
+        # An export of a word with an unknown value may set PATH.
         settings = [*command.assignments, *(word or "PATH=" for word in words if words[0] == "export")]
         if any(each.startswith("PATH=") for each in settings) or (words and command.end == "("):
-            return False  # The second is the definition of a function.
+            return False  # A word before "(" begins the definition of a function.
         if not words:
             return command.end != ")"
         name, *arguments = words
@@ -135,11 +139,12 @@ class _Walk:
         return command.end != ")"  # A subshell may have changed the directory.
 
     def _change_directory(self, arguments: Sequence[str | None]) -> bool:
+        """Follow a ``cd``; return whether the new directory is known, and exists."""
         if len(arguments) != 1 or not arguments[0] or arguments[0].startswith("-"):
             return False
-        self._cwd = self._whole(arguments[0])
+        self._cwd = self._absolute(arguments[0])
         if not os.path.isdir(self._cwd):
-            self._missing(f"cd {arguments[0]}: there is no directory {self._cwd}")
+            self._note_missing(f"cd {arguments[0]}: there is no directory {self._cwd}")
         return os.path.isdir(self._cwd)
 
     def _check_program(self, name: str, line: str) -> None:
@@ -147,10 +152,10 @@ class _Walk:
             if not self._is_known(name):
                 no_file = "there is no such file, and " if name == line else ""
                 self.mistakes.append(f"{name}: {no_file}no such program is on the PATH; {self._advice(name)}")
-        elif not os.path.exists(path := self._whole(name)):
-            self._missing(f"{path}: there is no such file")
+        elif not os.path.exists(path := self._absolute(name)):
+            self._note_missing(f"{path}: there is no such file")
         elif why := start_error(path, through_shell=True):
-            self._missing(f"{path}: {why}", fix="")
+            self._note_missing(f"{path}: {why}", fix="")
         else:
             self.flaws += flaws_of(path, self._trusted)
 
@@ -159,7 +164,7 @@ class _Walk:
             return f"{SHELL[0]} calls that command . (a dot); for a virtual environment, just name its bin/python"
         if "$" in self._path:
             return "the PATH of the script has a $, but variables in an env_file are not expanded; write it out"
-        if os.path.isfile(self._whole(program)):
+        if os.path.isfile(self._absolute(program)):
             return f"for the file in {self._cwd}, write ./{program}"
         return "correct the name, or install the program"
 
@@ -167,22 +172,23 @@ class _Walk:
         """Check the file that an interpreter is to run."""
         if not (operand := script_operand(arguments)):
             return
-        path = self._whole(operand)
+        path = self._absolute(operand)
         name = os.path.basename(interpreter)
         if os.path.exists(path):
             self.flaws += flaws_of(path, self._trusted)
         elif name == "node" and not os.path.splitext(operand)[1]:
             return  # Node tries several suffixes, and has commands of its own.
         elif name != "bash" or "/" in operand or not self._is_known(operand):
-            self._missing(f"{path}: there is no such file for {name}")  # Only bash also searches the PATH.
+            self._note_missing(f"{path}: there is no such file for {name}")  # Only bash also searches the PATH.
 
-    def _missing(self, what: str, fix: str = "; correct the command") -> None:
+    def _note_missing(self, what: str, fix: str = "; correct the command") -> None:
+        """Record a missing file: as a mistake, or as a doubt if an earlier command may create it."""
         if self._may_create:
             self.doubts.append(f"{what}; the script fails unless its earlier commands change that")
         else:
             self.mistakes.append(what + fix)
 
-    def _whole(self, path: str) -> str:
+    def _absolute(self, path: str) -> str:
         whole = Path(self._cwd, path)
         return os.path.realpath(whole) if ".." in whole.parts else str(whole)
 

@@ -1,5 +1,7 @@
 """Checks the configured scripts when a node starts, so that a mistake does not wait for the first election.
 
+A *script* is a hook, or the health check.
+
 The check says whether each script can be run, and whether other users could replace it (`permissions`).
 """
 
@@ -25,6 +27,7 @@ from zraft.job.checking.permissions import MAKE_EXECUTABLE, Flaw, describe, flaw
 from zraft.job.scriptenv import ScriptEnvironment
 
 _CALLS_ZRAFT = re.compile(rb"^[^#\n]*\bzraft}?\"? +[a-z](?!.*--config)", re.MULTILINE)
+"""A line that runs a zraft command without ``--config``, which then needs ``$ZRAFT_CONFIG``."""
 _PATH_VARIABLE = re.compile(r"\$(PATH\b|\{PATH\})")
 _NO_INTERPRETER = "has no interpreter in its first line; begin it with: #!/bin/sh"
 _SEARCHED_BYTES = 1 << 14
@@ -113,7 +116,7 @@ def _own_program(program: Hook | Check, config_path: str) -> tuple[str, ...]:
 
 
 def _origin(config: Config, option: str) -> tuple[str, str]:
-    """Return the option that configures a script and its file, or the variable or flag that set it and ""."""
+    """Return what has configured a script, for messages: (option, file), or (variable or flag, "")."""
     origin = config.origins.get(option)
     return (option, config.path) if origin is None else (origin, "")
 
@@ -145,11 +148,11 @@ def _check_environment(
     for path, other_fix in ((script.path, "move the script"), (cwd or "/", "set cwd to another directory")):
         for step in account.obstacles(path):
             is_private = step == os.path.dirname(config_path)  # `zraft cluster up` would close it again.
-            fix = (
-                other_fix
-                if is_private
-                else f"run: chmod o+{'x' if os.path.isdir(step) else 'rx'} {shlex.quote(step)}, or {other_fix}"
-            )
+            if is_private:
+                fix = other_fix
+            else:
+                rights = "x" if os.path.isdir(step) else "rx"
+                fix = f"run: chmod o+{rights} {shlex.quote(step)}, or {other_fix}"
             warnings.append(f"{option}: user: {step} is not accessible to {account.name}; {fix}{where}")
     if account.obstacles(config_path, os.R_OK) and _calls_zraft(script):
         warnings.append(
@@ -211,6 +214,7 @@ def _check_scripts(scripts: list[_Script], *, checks_permissions: bool) -> tuple
 
 
 def _flaws(script: _Script) -> list[Flaw]:
+    """Return the unsafe owners and modes on a script's path. For a copy of a bundled script, only errors count."""
     if not os.path.isfile(script.path) or bundled.is_bundled(script.path):
         return []
     found = list(flaws_of(script.path, script.trusted or (0, os.geteuid())))
@@ -236,7 +240,8 @@ def _command_line_error(script: _Script) -> str | None:
         return None
     base = _directory_of_job([*written.split(), *script.arguments], base)
     first = written.split()[0] if written.strip() else written
-    here = "./" if not os.path.isabs(first) and os.path.isfile(os.path.join(base, first)) else ""  # The path lost it.
+    # A leading ./ was dropped when the path was made absolute, but the shell needs it.
+    here = "./" if not os.path.isabs(first) and os.path.isfile(os.path.join(base, first)) else ""
     line = json.dumps(" ".join([here + written, *map(shlex.quote, script.arguments)]), ensure_ascii=False)
     return (
         "there is no such file; zraft uses no shell or PATH, and adds arguments, so correct the path,"
@@ -245,7 +250,11 @@ def _command_line_error(script: _Script) -> str | None:
 
 
 def _directory_of_job(words: list[str], base: str) -> str:
-    """Return the directory that has a file of a command: a job is more often beside the Procfile than in ``config``."""
+    """Return the directory to suggest as cwd: the first that has a file which one of the words names.
+
+    The candidates are `base`, the working directory, and the parent of `base`, because a job is more often beside the
+    Procfile than in ``config``.
+    """
     here = os.getcwd()
     files = [word for word in words if not os.path.isabs(word)]
     found = (at for at in (base, here, os.path.dirname(base)) if any(os.path.isfile(f"{at}/{each}") for each in files))
@@ -253,7 +262,7 @@ def _directory_of_job(words: list[str], base: str) -> str:
 
 
 def start_error(path: str, *, through_shell: bool = False) -> str | None:
-    """Return why `path` cannot be executed at all, or None. A shell also runs a text without an interpreter."""
+    """Return why `path` cannot be executed at all, or None. `through_shell`, a text file needs no ``#!`` line."""
     try:
         info = os.stat(path)
     except OSError as error:

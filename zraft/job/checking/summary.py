@@ -1,4 +1,4 @@
-"""The line that says what runs as the user's script: command, directory, variables and mode."""
+"""The line by which a start says what the job runs: its command, directory, variables and mode."""
 
 import os
 
@@ -13,17 +13,20 @@ from zraft.text import one_line
 
 
 def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
-    """Return the line for the leader script, or else for the follower script; a log does not get the command."""
+    """Return the line for the user's leader hook, or else for the follower hook; empty if there is neither.
+
+    With `is_for_log`, the line has only the program, because the arguments may hold secrets.
+    """
     job = Job.of(config.hooks)
     for event, script in (("leader", job.leader), ("follower", job.follower)):
         if script is None or script.command is None or bundled.is_default(script):
             continue
         what = program_text(script) if is_for_log else command_text(script)
         directory = ScriptEnvironment.of(script, config).cwd or os.path.dirname(config.path) or "/"
-        first = "inherited from this environment" if script.inherit_env else ""
+        inherited_from = "inherited from this environment" if script.inherit_env else ""
         if script.inherit_env and JobRecord.of(config).path is not None:
-            first += ", with the saved PATH"
-        sources = ", then ".join(filter(None, (first, script.env_file, "env" if script.env else None)))
+            inherited_from += ", with the saved PATH"
+        sources = ", then ".join(filter(None, (inherited_from, script.env_file, "env" if script.env else None)))
         variables = f"; variables: {sources}" if sources else ""
         mode = f"; mode: {mode_of(script) or 'not given'}" if event == "leader" else ""
         if script.stop_signal != "TERM":

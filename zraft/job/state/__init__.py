@@ -1,5 +1,19 @@
 """What the job does, judged from the statuses of the nodes. No I/O.
 
-`jobstate` has the one state, made of `runs`, `standbys` and `addresses`. `jobwords` and `stop_words` explain it.
-`command_words` names the job.
+These modules find the facts:
+
+* `jobstate`: the one state from which every display starts.
+* `runs`: the newest run on each node.
+* `standbys`: which nodes could take over.
+* `addresses`: where the floating IPs are.
+
+These put them into words:
+
+* `jobwords`: the job's fault, with advice.
+* `stop_words`: a stop by an operator.
+* `finishing`: a planned stop, during which the job finishes its work.
+* `holder_words`: the wait for a power-off.
+* `command_words`: the job's command.
+* `metric_reasons`: the labels of the job's metrics.
+* `sentences`: joins clauses, statements and names.
 """

@@ -6,14 +6,14 @@ from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
 
 ARRIVES_WITHIN_MS = 5_000
-"""How long after the start of its script a leader may lack an address: it waits for others to lose it."""
+"""How long after the job's start a leader may lack an address, because it waits for other hosts to drop it."""
 Setup = frozenset[str]
-"""The floating IPs of a host, and whether a script comes with them."""
+"""The floating IPs of a host, and the item ``with a script`` if a command runs behind them."""
 
 
 def setup_of(ips: Iterable[str], *, has_service: bool) -> Setup:
-    """Return what must be equal on all hosts. `has_service` says that a leader script runs behind the addresses."""
-    return frozenset((*ips, *["with a script"] * has_service))
+    """Return what must be equal on all hosts. `has_service` says that a job runs behind the addresses."""
+    return frozenset((*ips, "with a script")) if has_service else frozenset(ips)
 
 
 def holders(statuses: Iterable[Status | None]) -> dict[str, list[NodeId]]:
@@ -26,7 +26,7 @@ def holders(statuses: Iterable[Status | None]) -> dict[str, list[NodeId]]:
 
 
 def describe(statuses: Iterable[Status | None]) -> list[str]:
-    """Return a line for each floating IP, or for several that are together."""
+    """Return a line for each floating IP that says where it is. Addresses on the same node share a line."""
     known = [*filter(None, statuses)]
     older = [each.node for each in known if each.floating_ips is None and each.leader == each.node]
     nowhere = f"an unknown node: the leader {older[0]} is too old to tell" if older else "no node that answers"
@@ -37,7 +37,7 @@ def describe(statuses: Iterable[Status | None]) -> list[str]:
 
 
 def configured(statuses: Iterable[Status | None]) -> dict[NodeId, Setup]:
-    """Return the floating IPs of each node that tells them. A tie-breaker needs none."""
+    """Return the floating IPs of each node that reports them. A tie-breaker needs none, and is left out."""
     return {
         status.node: setup_of((each.address for each in status.floating_ips), has_service=status.has_service)
         for status in filter(None, statuses)

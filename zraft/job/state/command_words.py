@@ -17,7 +17,7 @@ def arguments_text(script: Script) -> str:
 
 
 def program_text(script: Script) -> str:
-    """Return what a script runs, for those who may not see its arguments and variables."""
+    """Return only the program of a command, for readers who may not see its arguments and variables."""
     program = script.program if script.command is None else script.command.program
     commands = chain_of(script.line) if script.line else []
     if len(commands) == 1 and commands[0].words:

@@ -1,4 +1,8 @@
-"""Puts into words what a leader with a power-off hook waits for, and how a power-off has ended."""
+"""Puts into words what a leader with a power-off hook waits for, and how a power-off has ended.
+
+The *holder* is the node that last had the script lease. The new leader starts the job only once the service there is
+known to be down: because the holder's follower hook has succeeded, or because its host was powered off.
+"""
 
 import math
 

@@ -1,7 +1,11 @@
-"""The one state of the job, which is the user's leader script in any mode. No I/O, and no sentences.
+"""The state of the job, for any mode of the leader hook. No I/O, and no sentences.
 
-`job_state` is a pure function of the nodes' statuses. Verdict, page, monitor, metrics, ``zraft job`` and the commands
-that wait all start from its result, and only put it into words. So they cannot disagree.
+`job_state` is a pure function of the nodes' statuses. The cluster's status, the live page, the monitor, the metrics,
+``zraft job`` and the commands that wait all start from its result, and only put it into words. So they cannot disagree.
+
+The state has a `Phase`, which says what the job does, and at most one `Fault`: the first that one of the rules at the
+end of this file finds. The *holder* is the node that has the script lease. A *pause* is ``zraft hooks pause``, during
+which the job stays on its node whichever node leads.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -81,13 +85,15 @@ class Cause(StrEnum):
 
 
 class Severity(Enum):
-    """What a cause means for the verdict."""
+    """What a cause means for the status of the cluster."""
 
     DEGRADED = auto()
     FAILING = auto()
 
 
 class _Effect(NamedTuple):
+    """What a cause means for the severity and for the phase."""
+
     severity: Severity
     phase: Phase | None = None
     """None if the cause leaves the phase to the current run."""
@@ -142,9 +148,9 @@ class Facts(NamedTuple):
     leader: Status | None
     """None if no node that answers leads."""
     lease: LeaseView
-    """As the leader sees it, or else the node that has applied most."""
+    """The script lease as the leader sees it, or else as the node does that has applied the most entries."""
     conditions: Mapping[NodeId, Condition]
-    """Of the voters."""
+    """What each voter that answers reports of its fitness."""
     runs: Mapping[NodeId, Run]
     """The newest run on each node that answers."""
     crashes: Crashes
@@ -159,7 +165,7 @@ class Facts(NamedTuple):
 
     @property
     def runs_of_voters(self) -> list[Run]:
-        """The newest run on each of them."""
+        """The newest run on each voter that answers."""
         return [self.runs[name] for name in self.nodes.answering if name in self.runs]
 
     @property
@@ -202,12 +208,12 @@ class JobState(NamedTuple):
 
     @property
     def is_paused(self) -> bool:
-        """Whether scripts are paused, so that the job does not follow the leader."""
+        """Whether hooks are paused, so that the job does not follow the leader."""
         return self.facts.lease.paused
 
     @property
     def stop(self) -> StopView | None:
-        """The stop that stands; None if there is none."""
+        """The operator's stop that is in effect; None if there is none."""
         return self.facts.lease.stop
 
 
@@ -239,8 +245,8 @@ def _facts(nodes: VoterCount) -> Facts:
     known = nodes.known.values()
     voters = [nodes.known[name] for name in nodes.answering]
     leader = leading(nodes.known)
-    informed = leader or max(known, key=lambda each: each.last_applied, default=None)
-    lease = None if informed is None else informed.office
+    best_informed = leader or max(known, key=lambda each: each.last_applied, default=None)
+    lease = None if best_informed is None else best_informed.office
     last_node = newest_summary(known).node
     return Facts(
         nodes=nodes,
@@ -281,6 +287,7 @@ Rule = Callable[[Facts, Status], Fault | None]
 
 
 def _worst_fault(facts: Facts, run: Run | None) -> Fault | None:
+    """Return the first fault that the rules for the current situation find."""
     finishing = Fault(Cause.FINISHING, run.node) if run is not None and run.told.finishing else None
     if facts.leader is None:
         return Fault(Cause.NO_LEADER) if facts.has_job and run is None else finishing
@@ -311,18 +318,25 @@ def _failed_run(facts: Facts, leader: Status) -> Fault | None:
     newest = max(runs, key=lambda run: run.told.term, default=None)
     if newest is None or newest.state is not RunState.FAILED:
         return None
-    own = facts.runs.get(leader.node)
-    must_wait = own is not None and own.state is RunState.FAILED and (own.told.retry_ms is not None or own.is_broken)
+    leaders_run = facts.runs.get(leader.node)
+    must_wait = (
+        leaders_run is not None
+        and leaders_run.state is RunState.FAILED
+        and (leaders_run.told.retry_ms is not None or leaders_run.is_broken)
+    )
     if not must_wait and facts.lease.term > newest.told.term:
         return None  # It has run since, on a node that does not answer.
-    worked = max((run.told.term for run in runs if run.state is not RunState.FAILED), default=0)
-    failed = tuple(run.node for run in runs if run.state is RunState.FAILED and run.told.term > worked)
-    return Fault(Cause.RUN_FAILED, newest.node, failed)
+    last_good_term = max((run.told.term for run in runs if run.state is not RunState.FAILED), default=0)
+    failed_nodes = tuple(run.node for run in runs if run.state is RunState.FAILED and run.told.term > last_good_term)
+    return Fault(Cause.RUN_FAILED, newest.node, failed_nodes)
 
 
 def _failed_holder(facts: Facts, leader: Status) -> Fault | None:
     """Find addresses or a check that fail on the node that has the job."""
-    failed = tuple(name for name, each in facts.conditions.items() if each.check_failed_term == leader.term - 1 > 0)
+    # A `check_failed_term` of 0 means that the check has not failed.
+    failed_in_last_term = tuple(
+        name for name, each in facts.conditions.items() if each.check_failed_term == leader.term - 1 > 0
+    )
     for name, each in facts.conditions.items():
         run = facts.runs.get(name)
         if fault := _failed_address(facts.nodes.known[name], each, run):
@@ -330,12 +344,13 @@ def _failed_holder(facts: Facts, leader: Status) -> Fault | None:
         if is_service_down(facts.nodes.known[name]):
             return Fault(Cause.CHECK_FAILS, name)
         has_taken_over = run is not None and run.told.term == leader.term and run.told.has_been_ready
-        if each.is_holder and each.is_unproven and failed and not has_taken_over:
-            return Fault(Cause.CHECK_NOT_RECOVERED, name, failed)
+        if each.is_holder and each.is_unproven and failed_in_last_term and not has_taken_over:
+            return Fault(Cause.CHECK_NOT_RECOVERED, name, failed_in_last_term)
     return None
 
 
 def _failed_address(status: Status, own: Condition, run: Run | None) -> Fault | None:
+    """Find a floating IP that another host answers for too, or that the job's node cannot hold."""
     floating_ips = status.floating_ips or ()
     if contested := [each.address for each in floating_ips if each.is_contested]:
         return Fault(Cause.ADDRESS_CONTESTED, status.node, address=contested[0])
@@ -350,6 +365,7 @@ def _failed_address(status: Status, own: Condition, run: Run | None) -> Fault | 
 
 
 def _down_in_pause(facts: Facts, leader: Status) -> Fault | None:
+    """Find that the job's node is unreachable or has lost the job, while a pause prevents a failover."""
     name = facts.lease.node
     if name is None or not facts.has_job:
         return None
@@ -392,11 +408,13 @@ def _crash_loop(facts: Facts, leader: Status) -> Fault | None:
 
 
 def _stuck_cleanup(facts: Facts, leader: Status | None) -> Fault | None:
+    """Find the nodes whose follower hook has not stopped their service, and is not about to."""
     stuck = [name for name, each in conditions_of(facts.nodes.known.values()).items() if each.is_cleanup_stuck]
     return Fault(Cause.CLEANUP_STUCK, stuck[0], tuple(stuck)) if stuck else None
 
 
 def _ill_equipped_leader(facts: Facts, leader: Status) -> Fault | None:
+    """Find that the leader lacks the job, or a floating IP, that other voters have."""
     if others := tuple(each.node for each in facts.voters if lacks_job_of(leader, each)):
         return Fault(Cause.LEADER_LACKS_JOB, leader.node, others)
     if missing := addresses.not_configured(leader, facts.voters):

@@ -1,4 +1,8 @@
-"""Puts the fault of a `JobState` into words, with advice. Nothing is decided here."""
+"""Puts the fault of a `JobState` into words, with advice. Nothing is decided here.
+
+`explain` has one case for each `Cause`. In `Fault`, `node` is where the fault is, and `others` are further nodes that
+it concerns. A node's `Condition` is what it reports of its own fitness.
+"""
 
 import math
 import re
@@ -31,7 +35,7 @@ class Words(NamedTuple):
     advice: tuple[str, ...] = ()
     """Whole statements. Displays skip the empty ones."""
     details: str = ""
-    """What the verdict adds to the text."""
+    """A further sentence that the status of the cluster adds to the text."""
     names_silent_nodes: bool = False
     """Whether the advice says which nodes do not answer."""
 
@@ -158,9 +162,11 @@ def _blocked_takeover(fault: Fault, facts: Facts) -> Words:
     assert holder is not None and facts.leader is not None, "only a leader that awaits the holder has this fault"
     if fault.cause is Cause.POWER_OFF_FAILED:
         return Words("the job is not running", holder_words.failed_power_off_advice(facts.leader.node, holder))
-    own = facts.conditions.get(holder.node)
+    condition = facts.conditions.get(holder.node)
     text = f"the job cannot start, since the follower hook failed on {holder.node}: {for_display(holder.failure)}"
-    may_run, *ways_out = holder_words.failed_stop_advice(facts.leader.node, holder, own.to_repair if own else "")
+    may_run, *ways_out = holder_words.failed_stop_advice(
+        facts.leader.node, holder, condition.to_repair if condition else ""
+    )
     return Words(text, (may_run, _follower_output(holder.node, facts), *ways_out))
 
 
@@ -193,13 +199,15 @@ def _lost_processes(node: NodeId, facts: Facts) -> Words:
 
 
 def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
-    own = conditions_of(facts.nodes.known.values())[fault.node]
+    condition = conditions_of(facts.nodes.known.values())[fault.node]
     may_run = f"The service may still run on {listed(fault.others)}."
-    repair = f"Repair the hook in {own.to_repair}." if own.to_repair else ""
-    if own.is_holder:
+    repair = f"Repair the hook in {condition.to_repair}." if condition.to_repair else ""
+    if condition.is_holder:
         text = f"the follower hook has not stopped an earlier release on {fault.node}"
         return Words(text, (may_run, repair, "Run: zraft job stop && zraft job start"))
-    text = f"the follower hook keeps failing on the former leader {fault.node}: {for_display(own.follower_failure)}"
+    text = (
+        f"the follower hook keeps failing on the former leader {fault.node}: {for_display(condition.follower_failure)}"
+    )
     stop = facts.lease.stop
     stopped = "" if stop is None else f"The job is stopped {since_text(stop)}, until zraft job start."
     return Words(text, (may_run, _follower_output(fault.node, facts), repair, stopped, "Run: zraft job logs"))
@@ -210,19 +218,19 @@ def _failed_run(fault: Fault, facts: Facts) -> Words:
     newest = facts.runs[fault.node].told
     where = "every node" if len(fault.others) == len(facts.nodes.voters.names) > 1 else listed(fault.others)
     waits_ms = [run.told.retry_ms for run in facts.runs_of_voters if run.told.retry_ms is not None]
-    again = ""
-    hurry = ""
+    next_try = ""
+    how_to_skip_wait = ""
     if waits_ms and facts.leader.node in facts.runs:
-        again = f" Next try in {spoken(math.ceil(min(waits_ms) / 1_000))}."
+        next_try = f" Next try in {spoken(math.ceil(min(waits_ms) / 1_000))}."
         if min(waits_ms) > _LONG_BACKOFF_MS:
-            hurry = "After a repair, you need not wait for the next try. Run: zraft job restart"
+            how_to_skip_wait = "After a repair, you need not wait for the next try. Run: zraft job restart"
     why = newest.output and LAST_OUTPUT + newest.output
     if broken := [name for name in fault.others if facts.runs[name].is_broken]:
         why = f"It cannot be run on {listed(broken)}. Repair it, then restart the {'nodes' if broken[1:] else 'node'}."
     drained = [f"{name} is drained. Run: zraft member undrain {name}" for name in facts.leader.drained[:1]]
     text = f"the job fails on {where}: {for_display(newest.ending)}"
-    advice = (why, sentence(for_display(newest.advice)), *(drained or ["Run: zraft job logs"]), hurry)
-    return Words(text, advice, again)
+    advice = (why, sentence(for_display(newest.advice)), *(drained or ["Run: zraft job logs"]), how_to_skip_wait)
+    return Words(text, advice, next_try)
 
 
 def _about_address(text: str, node: NodeId, facts: Facts) -> Words:
@@ -231,13 +239,13 @@ def _about_address(text: str, node: NodeId, facts: Facts) -> Words:
 
 
 def _failed_check(node: NodeId, facts: Facts) -> Words:
-    own = facts.conditions[node]
+    condition = facts.conditions[node]
     advice = (
         "Hooks are paused. Run: zraft hooks resume" if facts.lease.paused else f"Repair the service on {node}.",
-        _why_never_passed(node, facts) if own.is_unproven else "",
+        _why_never_passed(node, facts) if condition.is_unproven else "",
         *_why_others_cannot(facts, but=node),
     )
-    text = f"the health check fails on the leader {node}: {for_display(own.check_failure)}"
+    text = f"the health check fails on the leader {node}: {for_display(condition.check_failure)}"
     return Words(text, advice, names_silent_nodes=True)
 
 

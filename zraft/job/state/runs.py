@@ -1,4 +1,4 @@
-"""Turns what one node reports of its leader script into typed facts, for `jobstate`.
+"""Turns what one node reports of its job into typed facts, for `jobstate`.
 
 Older nodes leave fields out, and some facts travel as text. Both are dealt with here, so that no other code has to.
 """
@@ -20,7 +20,7 @@ _READINESS = {readiness.value: readiness for readiness in Readiness}
 
 
 class Run(NamedTuple):
-    """The newest run of the leader script on one node."""
+    """The newest run of the job on one node."""
 
     node: NodeId
     state: RunState
@@ -34,7 +34,7 @@ class Run(NamedTuple):
     asks_again: bool
     """Whether the script has asked for another run by its exit code, which is no crash."""
     told: ScriptRun
-    """The rest of the node's report, such as times, counts and the last line of output."""
+    """The run as the node has reported it, with times, counts and the last line of output."""
 
     @property
     def has_finished(self) -> bool:
@@ -65,24 +65,24 @@ def run_of(status: Status) -> Run | None:
 
 
 def has_job(status: Status) -> bool:
-    """Return whether a node has a leader script of the user. Up to 0.10, only a run shows that."""
+    """Return whether the user has given a node a job. A node of 0.10 or earlier shows that only by a run."""
     if status.has_script is None:
         return status.script is not None and not status.script.is_bundled
     return status.has_script
 
 
 def is_holder(status: Status) -> bool:
-    """Return whether a node has started its leader script, and not given it up."""
+    """Return whether a node holds the script lease: it has started the job, and not given it up."""
     return status.condition.is_holder if status.condition else status.leader == status.node
 
 
 def is_service_down(status: Status) -> bool:
-    """Return whether a node has the leader script, and its health check fails after the start."""
-    own = status.condition
-    if own is None or not own.is_holder or not own.check_failure:
+    """Return whether a node is running the job, and its health check fails after the start period."""
+    condition = status.condition
+    if condition is None or not condition.is_holder or not condition.check_failure:
         return False
     if status.script is None or status.script.readiness is None:
-        return not own.is_starting
+        return not condition.is_starting
     return status.script.readiness == Readiness.FAILED
 
 
@@ -92,7 +92,10 @@ def check_cannot_start(node: Condition) -> bool:
 
 
 def is_overdue(leader: Status, others: Iterable[Status] = ()) -> bool:
-    """Return whether the time of an ordinary start is up. `others` remember what a restarted leader does not."""
+    """Return whether the job has lacked a ready run for longer than an ordinary start takes.
+
+    The `others` count too, because they remember an outage that a restarted leader has forgotten.
+    """
     if leader.outage is None:  # An older node does not tell how long its check may take.
         has_started = leader.script is not None and leader.script.term >= leader.term
         return not has_started and leader.role_s >= START_WITHIN_MS / 1_000
@@ -111,15 +114,17 @@ def _readiness(status: Status, told: ScriptRun, state: RunState) -> tuple[Readin
         return _READINESS.get(told.readiness), told.why_not_ready
     if state is RunState.FAILED:
         return Readiness.FAILED, told.ending
-    own = status.condition
-    if state is RunState.ENDED or not (own.is_holder if own else told.term >= status.term):
+    condition = status.condition
+    if state is RunState.ENDED or not (condition.is_holder if condition else told.term >= status.term):
         return None, ""
     return readiness_of(
         Evidence(
             told.ago_ms,
             has_succeeded=state is RunState.DONE,
-            failure=f"its health check fails: {own.check_failure}" if own and is_service_down(status) else "",
-            awaits_check=bool(own and own.is_unproven),
+            failure=f"its health check fails: {condition.check_failure}"
+            if condition and is_service_down(status)
+            else "",
+            awaits_check=bool(condition and condition.is_unproven),
             lacks_address=not all(each.is_here for each in status.floating_ips or ()),
         )
     )

@@ -1,4 +1,8 @@
-"""Which nodes could take the job over, and why the others could not, by `zraft.wire.fitness`."""
+"""Which nodes could take the job over, and why the others could not.
+
+Each node reports a `Condition`, which `zraft.wire.fitness` turns into a rank. The *holder* is the node that has the
+script lease, and so the job.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum, auto
@@ -36,9 +40,14 @@ def priorities_differ(conditions: Mapping[NodeId, Condition]) -> bool:
 def held_back(nodes: VoterCount, leader: Status) -> str:
     """Return which preferred node gets no failback, since it is on probation; empty if there is none."""
     voters = conditions_of(nodes.known[name] for name in nodes.answering)
-    own = voters.get(leader.node)
+    of_leader = voters.get(leader.node)
     for name, each in voters.items() if leader.fails_back else ():
-        if own is not None and each.priority > own.priority and not each.is_drained and (why := why_no_failback(each)):
+        if (
+            of_leader is not None
+            and each.priority > of_leader.priority
+            and not each.is_drained
+            and (why := why_no_failback(each))
+        ):
             return f"{name} gets no failback: {for_display(why)}. Repair it first. Run: zraft leader --transfer {name}"
     return ""
 
@@ -59,11 +68,11 @@ def troubles_of(statuses: Iterable[Status | None], *, is_terse: bool = False) ->
     conditions = conditions_of(known.values())
     found = {}
     for name, status in known.items():
-        own = conditions.get(name, Condition())
+        condition = conditions.get(name, Condition())
         run = run_of(status)
         # A process of 0.18 that imports this module late has a `trouble_of` without the keyword.
-        found[name] = trouble_of(own, is_terse=True) if is_terse else trouble_of(own)
-        if found[name] or run is None or own.is_holder or rank_of(own) is Rank.NEVER:
+        found[name] = trouble_of(condition, is_terse=True) if is_terse else trouble_of(condition)
+        if found[name] or run is None or condition.is_holder or rank_of(condition) is Rank.NEVER:
             continue
         if run.is_broken:
             found[name] = f"{script} cannot be run; repair it, then restart the node"
@@ -73,7 +82,7 @@ def troubles_of(statuses: Iterable[Status | None], *, is_terse: bool = False) ->
 
 
 def unfit_nodes(nodes: VoterCount, leader: Status) -> list[str]:
-    """Return which voters make the verdict DEGRADED, and why; empty if none does. A tie-breaker is no standby."""
+    """Return which voters make the status DEGRADED, and why; empty if none does. A tie-breaker is no standby."""
     voters = conditions_of(nodes.known[name] for name in nodes.answering)
     names_by_fault: dict[str, list[NodeId]] = {}
     for name, fault in troubles_of(nodes.known[name] for name in nodes.answering).items():
@@ -83,14 +92,14 @@ def unfit_nodes(nodes: VoterCount, leader: Status) -> list[str]:
         f"{first} is unfit: {for_display(fault)}" + (f" (also {listed(others)})." if others else ".")
         for fault, (first, *others) in names_by_fault.items()
     ]
-    own = voters.get(leader.node)
-    if own is not None and _fails_only_on_standbys(own, voters.values()):
+    of_leader = voters.get(leader.node)
+    if of_leader is not None and _fails_only_on_standbys(of_leader, voters.values()):
         found.append("Either a copy of the service runs on a standby, or the check can pass only beside the job.")
         found.append("Stop such a copy. Only if there is none, give the check with --leader-check.")
     is_finishing = leader.script is not None and leader.script.finishing is not None
     needs_successor = not is_finishing and any(each.has_script for each in voters.values())
-    if own is not None and rank_of(own) is Rank.NEVER and needs_successor:
-        found.append(f"{leader.node} leads only until another node can: {for_display(why_not_fit(own))}.")
+    if of_leader is not None and rank_of(of_leader) is Rank.NEVER and needs_successor:
+        found.append(f"{leader.node} leads only until another node can: {for_display(why_not_fit(of_leader))}.")
     return found
 
 
@@ -104,27 +113,30 @@ def _fails_only_on_standbys(leader: Condition, voters: Iterable[Condition]) -> b
 
 
 def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -> str:
-    """Return a warning if a script or a priority will take leadership away from `leader` again; else an empty text."""
+    """Return a warning if leadership will move away from `leader` again; else an empty text.
+
+    It moves to a node that has a job or a floating IP which `leader` lacks, or to one with a higher priority.
+    """
     status = statuses.get(leader)
     conditions = conditions_of(statuses.values())
     if status is None or leader not in conditions:
         return ""
-    own = conditions[leader]
-    if any(each.has_script > own.has_script and rank_of(each) > Rank.BARRED for each in conditions.values()):
+    of_leader = conditions[leader]
+    if any(each.has_script > of_leader.has_script and rank_of(each) > Rank.BARRED for each in conditions.values()):
         return f"{leader} has no job, so leadership returns to a node that has one"
-    if own.has_addresses is False and any(
+    if of_leader.has_addresses is False and any(
         each.has_addresses and rank_of(each) > Rank.BARRED for each in conditions.values()
     ):
         return f"{leader} has no floating IP, so leadership returns to a node that has one"
     if not status.fails_back:
         return ""
-    able = [
+    candidates = [
         name
         for name, each in conditions.items()
-        if name in status.voters and each.has_script >= own.has_script and not (each.is_drained or each.probation)
+        if name in status.voters and each.has_script >= of_leader.has_script and not (each.is_drained or each.probation)
     ]
-    best = max(able, key=lambda name: conditions[name].priority, default=leader)
-    if conditions[best].priority <= own.priority:
+    best = max(candidates, key=lambda name: conditions[name].priority, default=leader)
+    if conditions[best].priority <= of_leader.priority:
         return ""
     return (
         f"{best} has a higher priority, and takes leadership back when it is fit;"

@@ -1,4 +1,7 @@
-"""Puts a stop of the job into words."""
+"""Puts a stop of the job by ``zraft job stop`` into words.
+
+The stop is complete once the leader has recorded the *proof* that the job runs nowhere.
+"""
 
 import math
 
