@@ -1,23 +1,30 @@
-"""Scripts that a node runs when its role changes, for example the `leader` script on the leader only.
+"""Hooks: the programs that a node runs when its role changes, for example the leader hook on the leader only.
 
-Three kinds of processes work together: the node, its guard, and one keeper per script. The node decides which script is
-due. The guard runs and ends the scripts. It is no part of consensus and decides nothing: it follows the newest order of
-the node, and it ends a script when the deadline of the script lease passes or the node is gone. A keeper makes sure
-that no process of its script is left.
+Three kinds of processes work together: the node, its guard, and one keeper per hook. The node decides which hook is
+due. The guard runs and ends the hooks. It is no part of consensus and decides nothing: it follows the newest order of
+the node, and it ends a hook when the deadline of the script lease passes or the node is gone. A keeper makes sure
+that no process of its hook is left.
 
-Node and guard may be killed at the same moment; the keeper then kills the script. If node, guard and keeper are all
-killed at once, outside of a control group, processes of the script can be left. No program can prevent this.
+Node and guard may be killed at the same moment; the keeper then kills the hook. If node, guard and keeper are all
+killed at once, outside of a control group, processes of the hook can be left. No program can prevent this.
 
-This package has three jobs, and each has a package with a guide of its own:
+The node sends *orders* to its guard, and gets *reports* back. A *cleanup* is the run of the follower hook, or of the
+stop hook, that undoes a run of the leader hook. The *address holder* is ``zraft-floating-ip``, which holds floating IPs
+around the user's command. In identifiers, "script" means a hook or the health check.
 
-1. `checking`: whether a script could run, before it does.
-2. `deciding`: when a script runs, and what follows its end. Start here to see why two never run at once.
-3. `running`: the node's side of running a script safely. `guard` has the programs of guard and keeper.
+This package has three tasks, and each has a package with a guide of its own:
 
-`zraft.job` says what a script *is*. Here, `programs` has its settings on this node, and the order that runs it.
-`cleanup_settings` says which script undoes a run, and where.
+1. `checking`: whether a hook could run, before it does.
+2. `deciding`: when a hook runs, and what follows its end. Start here to see why two never run at once.
+3. `running`: the node's side of running a hook safely. `guard` has the programs of guard and keeper.
+
+`zraft.job` says what a job *is*. Here, `programs` has the settings of each hook, and builds the order that runs it.
+`cleanup_settings` says which hook undoes a run, and where.
 
 Processes of released versions may still run when this one is installed over them, and they find files by their paths.
-So `guard`, `bin`, `shellwords` and `checking.preflight` must stay where they are, as must ``guard.py`` and
-``keeper.py``, for version 0.1.0.
+So `guard`, `checking.preflight` and these must stay where they are:
+
+* `bin`: the zraft commands for the PATH of a hook.
+* `shellwords`: the old import path of `zraft.job.shellwords`.
+* `keeper` and ``guard.py``: the paths from which version 0.1.0 starts a keeper and a guard.
 """

@@ -1,4 +1,12 @@
-"""What a node's settings say about the cleanup after its `leader` script: which script does it, and where. No I/O."""
+"""What a node's settings say about the cleanup: which hook undoes a run of the leader hook, and where. No I/O.
+
+The cleanup is a run of the follower hook or of the stop hook; the code calls these two *cleaners*. Until it has
+succeeded, the run of the leader hook is a `Debt`: a pending cleanup.
+
+A deployment may switch a symbolic link such as ``current`` while the job runs, but the cleanup must run in the release
+that has started the job. So each run of the leader hook takes a snapshot of where the links point
+(`zraft.system.links`), and its cleanup follows that snapshot. `links` always means such a snapshot.
+"""
 
 import json
 import os
@@ -11,16 +19,16 @@ from zraft.hooks.programs import HookSettings, Program
 from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, as_it_stood, on_the_way_to
 
 _CHECKSUMS = 1 << 20
-"""Enough to notice an edit, and too few to identify a password among the arguments."""
+"""The number of different checksums: enough to notice an edit, and too few to identify a password in the arguments."""
 
 
 def cleaners_of(settings: HookSettings) -> dict[str, Program]:
-    """Return the user's own cleanup scripts by their events, `follower` first."""
+    """Return the follower hook and the stop hook by event, in this order, if they run a command of the user."""
     return {event: each for event in CLEANERS if (each := settings.programs.get(event)) and each.own_command}
 
 
 def new_debt(settings: HookSettings) -> Debt:
-    """Return the debt of a new run of the `leader` script, without its links."""
+    """Return the pending cleanup that a new run of the leader hook creates. Its `links` are not known yet."""
     leader = settings.programs.get("leader")
     cleaner = next(iter(cleaners_of(settings)), "")
     is_oneshot = leader is not None and bool(leader.own_command) and leader.mode is Mode.ONESHOT
@@ -31,7 +39,11 @@ def new_debt(settings: HookSettings) -> Debt:
 
 
 def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[str, str]:
-    """Return the variables by which a `leader` run takes a snapshot of its cleanup's links, or a cleanup gets that."""
+    """Return the variables that tell the keeper how to treat links for a run of `event`.
+
+    A cleanup gets `owed_links`, the snapshot of the run that it undoes. The leader hook gets the directories of the
+    cleanup hooks, of whose links it must take a snapshot.
+    """
     if event in CLEANERS and owed_links:
         return {SNAPSHOT: owed_links}
     cleaners = cleaners_of(settings).values()
@@ -44,19 +56,23 @@ def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[
 
 
 def place_to_repair(settings: HookSettings, links: str) -> str:
-    """Return the file of the cleanup that follows these links; its directory, if its command names no file."""
-    script = next(iter(cleaners_of(settings).values()), None)
-    if script is None:
+    """Return the file that the cleanup runs with this snapshot of links, so that the user can repair a failing hook.
+
+    If the hook's command names no file, return its working directory.
+    """
+    hook = next(iter(cleaners_of(settings).values()), None)
+    if hook is None:
         return ""
-    cwd = script.cwd or settings.cwd
-    is_program = script.own_command is not None and script.file == script.own_command.program
-    path = os.path.normpath(os.path.join(as_it_stood(cwd, links), script.file))
+    cwd = hook.cwd or settings.cwd
+    is_program = hook.own_command is not None and hook.file == hook.own_command.program
+    path = os.path.normpath(os.path.join(as_it_stood(cwd, links), hook.file))
     if is_program:  # An absolute path among the arguments is passed on as it is written.
         path = as_it_stood(path, on_the_way_to(cwd, links))
     return path.encode(errors="backslashreplace").decode()
 
 
 def _checksum(settings: HookSettings, event: str) -> int:
+    """Return a checksum of a hook's command and directory. It is never 0, which means "none" in a `Debt`."""
     program = settings.programs.get(event)
     definition = None if program is None else [str(program.own_command), program.cwd or settings.cwd]
     return 1 + zlib.crc32(json.dumps(definition).encode()) % _CHECKSUMS

@@ -1,6 +1,6 @@
 """Runs `hooks/guard/keeper.py` for guards of version 0.1.0, which start their keepers from this path.
 
-Such a guard may still be running when a newer version is installed over it. Without this file, none of its scripts
+Such a guard may still be running when a newer version is installed over it. Without this file, none of its hooks
 could start.
 """
 

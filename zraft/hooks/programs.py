@@ -1,7 +1,9 @@
-"""Configured scripts: what they are, and the orders that run them.
+"""The settings of a node's hooks, and the orders that tell the guard to run them.
 
-A script is any executable file that the configuration names under `hooks`. It gets arguments, environment variables and
-a time limit.
+A hook is any executable file that the configuration names under `hooks`. It gets arguments, environment variables and a
+timeout. A *bundled* hook is one of zraft's unchanged samples. A *cleanup hook*, or *cleaner*, is the follower hook or
+the stop hook. With floating IPs, the hook is the *address holder* ``zraft-floating-ip``, and the user's command runs
+*behind* it, as its child.
 """
 
 import json
@@ -30,7 +32,7 @@ from zraft.raft.types import NodeId, Term
 from zraft.system.process_tree import SignalTo
 
 HOOK_API = 1
-"""Version of the interface between node and script. It rises when a variable or argument changes its meaning."""
+"""Version of the interface between node and hook. It rises when a variable or argument changes its meaning."""
 VARIABLES = (
     "ZRAFT_HOOK_API",
     "ZRAFT_EVENT",
@@ -51,7 +53,7 @@ VARIABLES = (
     "ZRAFT_GRACE_MS",
     "ZRAFT_CONFIG",
 )
-"""The variables that a script gets from the node. Of these, only ZRAFT_CONFIG is also read as configuration."""
+"""The variables that a hook gets from the node. Of these, only ZRAFT_CONFIG is also read as configuration."""
 REASONS = (
     "startup",
     "election",
@@ -68,13 +70,13 @@ REASONS = (
 )
 """All values of ZRAFT_REASON."""
 PASSED_THROUGH = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ", "TMPDIR")
-"""Variables of the node's environment that a script gets, together with ``LC_*``."""
+"""Variables of the node's environment that a hook gets, together with ``LC_*``."""
 FINDING = ("ZRAFT_DISCOVERY_DNS", "ZRAFT_DISCOVERY_PORT", "ZRAFT_SECURITY_SECRET_FILE")
-"""The DNS discovery variables, passed on if the first is set, so that a script's zraft commands find the cluster."""
+"""The DNS discovery variables, passed on if the first is set, so that a hook's zraft commands find the cluster."""
 
 
 class Program(msgspec.Struct, frozen=True):
-    """One configured script."""
+    """One configured hook."""
 
     argv: tuple[str, ...]
     """Absolute path and configured arguments."""
@@ -83,18 +85,18 @@ class Program(msgspec.Struct, frozen=True):
     mode: Mode = Mode.ANY
     on_failure: OnFailure = OnFailure.STEP_DOWN
     user: Mapping[str, Any] | None = None
-    """The user that runs the script, in the form of `zraft.hooks.guard.protocol`; None for the user of the node."""
+    """The user that runs the hook, in the form of `zraft.hooks.guard.protocol`; None for the user of the node."""
     cwd: str | None = None
     """Working directory; None for that of `HookSettings`."""
     env: Mapping[str, str] = {}
     """Configured variables."""
     is_bundled: bool = False
-    """Whether the script is an unchanged default script of zraft."""
+    """Whether the hook is an unchanged default hook of zraft."""
     is_mode_given: bool = True
     path_env: Mapping[str, str] = {}
-    """The environment variables that put ``zraft`` on the script's PATH."""
+    """The environment variables that put ``zraft`` on the hook's PATH."""
     addresses: Call | None = None
-    """The floating IPs that a script holds or removes, and the command behind them; None for any other script."""
+    """The floating IPs that a hook holds or removes, and the command behind them; None for any other hook."""
     inherits_env: bool = False
     signal_to: SignalTo = SignalTo.ALL
     stop_signal: int = signal.SIGTERM.value
@@ -104,23 +106,23 @@ class Program(msgspec.Struct, frozen=True):
 
     @property
     def own_command(self) -> Command | None:
-        """What the user has written; None for a bundled script, and for floating IPs without a command."""
+        """What the user has written; None for a bundled hook, and for floating IPs without a command."""
         return None if self.is_bundled else Script.parse(self.argv).command
 
     @property
     def is_service(self) -> bool:
-        """Whether the `leader` script fails by any exit. A holder of floating IPs outlasts its command in any mode."""
+        """Whether the leader hook fails by any exit. A holder of floating IPs outlasts its command in any mode."""
         return self.mode is Mode.SERVICE or (self.addresses is not None and self.addresses.expires)
 
     @property
     def may_fail_behind_addresses(self) -> bool:
-        """Whether the floating IPs of a `leader` script outlast a failure of the command behind them."""
+        """Whether the floating IPs of a leader hook outlast a failure of the command behind them."""
         has_command = self.addresses is not None and bool(self.addresses.command)
         return has_command and self.mode is not Mode.SERVICE and self.on_failure is OnFailure.IGNORE
 
     @property
     def is_pipeline(self) -> bool:
-        """Whether the script is a command line with a pipeline, which has the exit code of its last program."""
+        """Whether the hook is a command line with a pipeline, which has the exit code of its last program."""
         from zraft.job.shellwords import has_pipeline  # noqa: PLC0415 - nodes start faster without it
 
         command = self.own_command
@@ -130,34 +132,34 @@ class Program(msgspec.Struct, frozen=True):
 
 
 class HookSettings(msgspec.Struct, frozen=True):
-    """What a node must know about its scripts. Holds only plain values, so that the simulator can use it."""
+    """What a node must know about its hooks. Holds only plain values, so that the simulator can use it."""
 
     node: NodeId
     cluster: str
     """Name of the cluster."""
     programs: Mapping[str, Program]
-    """The script for each event. An event without an entry runs nothing."""
+    """The hook for each event. An event without an entry runs nothing."""
     grace_ms: int
     """Time between SIGTERM and SIGKILL."""
     base_env: Mapping[str, str]
-    """The node's environment. Without `inherit_env`, scripts get only the variables of PASSED_THROUGH."""
+    """The node's environment. Without `inherit_env`, hooks get only the variables of PASSED_THROUGH."""
     config_path: str
     endpoints: Mapping[NodeId, str]
     """Client endpoint of each node."""
     cwd: str = "/"
-    """Default working directory of the scripts."""
+    """Default working directory of the hooks."""
     yield_after_ms: int = 1_000
-    """How long a `leader` script may run after the last heartbeat round that a quorum answered was sent."""
+    """How long a leader hook may run after the last heartbeat round that a quorum answered was sent."""
     kill_margin_ms: int = 500
-    """How late the guard may be in killing a script."""
+    """How late the guard may be in killing a hook."""
     clock_drift_max: float = 0.1
     """Largest permitted deviation of a clock rate."""
     interrupted: bool = False
-    """The previous process of this node died while its `leader` script may have been running."""
+    """The previous process of this node died while its leader hook may have been running."""
     debts: tuple[Debt, ...] = ()
-    """The runs of the `leader` script under earlier processes of this node that no cleanup has undone."""
+    """The runs of the leader hook under earlier processes of this node that no cleanup has undone."""
     start_period_ms: int = 0
-    """That of the health check."""
+    """The start period of the health check."""
     backoff_max_ms: int | None = None
     stop_grace_ms: int = 0
     """How long the job may take to finish at a planned stop; 0 if it is stopped as after a fault."""
@@ -171,12 +173,12 @@ class HookSettings(msgspec.Struct, frozen=True):
 
     @property
     def has_script(self) -> bool:
-        """Whether there is a `leader` script other than the bundled one."""
+        """Whether there is a leader hook other than the bundled one."""
         return "leader" in self.programs and not self.programs["leader"].is_bundled
 
     @property
     def restart_policy(self) -> RestartPolicy:
-        """What follows an exit of the `leader` script."""
+        """What follows an exit of the leader hook."""
         leader = self.programs.get("leader") or Program(())
         return RestartPolicy(
             mode=leader.mode,
@@ -187,7 +189,7 @@ class HookSettings(msgspec.Struct, frozen=True):
         )
 
     def retries(self, event: str) -> bool:
-        """Return whether a failure of this script makes the node unfit until a retry has succeeded."""
+        """Return whether a failure of this hook makes the node unfit until a retry has succeeded."""
         program = self.programs.get(event)
         return event in RETRIED_EVENTS and program is not None and program.on_failure is not OnFailure.IGNORE
 
@@ -198,7 +200,10 @@ class HookSettings(msgspec.Struct, frozen=True):
 
     @property
     def lasting(self) -> bool | None:
-        """Whether the effects of `leader` last until a cleanup has ended; None: if that script exits by itself."""
+        """Whether the effects of the leader hook last until a cleanup has ended.
+
+        None for a hook without a mode: its effects last if it exits by itself.
+        """
         given = {event for event, program in self.programs.items() if not program.is_bundled}
         leader = self.programs.get("leader")
         if leader is not None and "leader" in given and not leader.is_mode_given and given & {*CLEANERS}:
@@ -207,16 +212,16 @@ class HookSettings(msgspec.Struct, frozen=True):
 
     @property
     def handover_ms(self) -> int:
-        """How long scripts of this node can have effects after the next leader has won, by this node's clock."""
+        """How long hooks of this node can have effects after the next leader has won, by this node's clock."""
         span = self.yield_after_ms + self.grace_ms + self.kill_margin_ms
         if self.cleaner is not None:
-            # The effects last until a cleanup script has undone them, and that script may have to be killed too.
+            # The effects last until a cleanup hook has undone them, and that hook may have to be killed too.
             span += (self.programs[self.cleaner].timeout_ms or 0) + self.grace_ms + self.kill_margin_ms
         return span
 
     @property
     def cleaner(self) -> str | None:
-        """The event of the cleanup script that `handover_ms` allows time for; None unless one undoes a ``oneshot``.
+        """The event of the cleanup hook that `handover_ms` allows time for; None unless one undoes a ``oneshot``.
 
         `follower` and `stop` never both run, so this is the one with the longer timeout.
         """
@@ -233,7 +238,7 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
     Raises
     ------
     ConfigError
-        The configured user of a script does not exist, or only root may run a script as that user.
+        The configured user of a hook does not exist, or only root may run a hook as that user.
     """
     hooks = config.hooks
     scripts = Job.of(hooks).scripts
@@ -288,6 +293,7 @@ def _program(config: Config, event: str, found: Hook) -> Program:
 
 
 def _file_of(command: Command) -> str:
+    """Return the file with a command's code; "" if it only names a program on the PATH."""
     from zraft.job.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
 
     files = code_files(command)
@@ -296,12 +302,12 @@ def _file_of(command: Command) -> str:
 
 
 class RunContext(msgspec.Struct, frozen=True):
-    """The situation that a script is run for; becomes its environment variables."""
+    """The situation that a hook is run for; becomes its environment variables."""
 
     role: str
     """``leader`` or ``follower``."""
     previous: str | None
-    """The role that scripts were last run for."""
+    """The role that hooks were last run for."""
     term: Term
     reason: str
     leader: NodeId | None
@@ -314,10 +320,10 @@ class RunContext(msgspec.Struct, frozen=True):
 def run_order(
     settings: HookSettings, event: str, seq: int, now: RunContext, *, follows: int | None = None, is_shown: bool = False
 ) -> RunOrder:
-    """Return the message that tells the guard to run the script of `event` as run number `seq`.
+    """Return the message that tells the guard to run the hook of `event` as run number `seq`.
 
-    `follows` is the number of the `leader` run that this run cleans up after. An order that only `is_shown` keeps the
-    command line as the user has typed it.
+    `follows` is the number of the `leader` run that this run cleans up after. With `is_shown`, the order is only for
+    display, and keeps the command line as the user has typed it.
     """
     assert now.reason in REASONS, f"unknown reason: {now.reason}"
     program = settings.programs[event]
@@ -367,14 +373,20 @@ def run_order(
     if program.addresses is None:
         return order
     may_exit = event == "leader" and program.mode is not Mode.SERVICE
-    of_node = base_environment(settings.base_env)
+    node_variables = base_environment(settings.base_env)
     may_fail = may_exit and program.may_fail_behind_addresses
     return for_addresses(
-        order, program.addresses, of_node, may_exit=may_exit, may_fail=may_fail, stop_grace_ms=settings.stop_grace_ms
+        order,
+        program.addresses,
+        node_variables,
+        may_exit=may_exit,
+        may_fail=may_fail,
+        stop_grace_ms=settings.stop_grace_ms,
     )
 
 
 def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) -> dict[str, str]:
+    """Return all variables of a run. zraft's own override the configured ones, which override the node's."""
     program = settings.programs[event]
     own = {
         "ZRAFT_HOOK_API": HOOK_API,
@@ -407,6 +419,7 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
 
 
 def _stop_setting(program: Program, stop_grace_ms: int) -> str:
+    """Return the JSON that tells a ``zraft-floating-ip`` in the hook how to stop its command."""
     setting = {"signals_main": True, "stop_signal": program.stop_signal}
     if stop_grace_ms:
         setting["stop_grace_ms"] = stop_grace_ms
@@ -414,9 +427,9 @@ def _stop_setting(program: Program, stop_grace_ms: int) -> str:
 
 
 def base_environment(of_node: Mapping[str, str], *, inherits: bool = False) -> dict[str, str]:
-    """Return the variables that each script starts with, given those of its node.
+    """Return the variables that each hook starts with, given those of its node.
 
-    The output of a script is a pipe. Python would keep the lines in a buffer, and lose that at SIGTERM.
+    The output of a hook is a pipe. Python would keep the lines in a buffer, and lose that at SIGTERM.
     """
     passed = {name: text for name, text in of_node.items() if name in PASSED_THROUGH or name.startswith("LC_")}
     return (inherited(of_node) if inherits else passed) | {"PYTHONUNBUFFERED": "1"}

@@ -1,4 +1,4 @@
-"""Tells the user beforehand how long the leader script pauses after the loss of its host."""
+"""Predicts how long the job pauses after the loss of its host, for the line that a start prints."""
 
 from collections import Counter
 
@@ -12,19 +12,24 @@ _ELECTION = "election.timeout_upper_ms"
 
 
 def host_loss(settings: HookSettings, election_ms: int) -> HostLoss | None:
-    """Return the pause: the longest election timeout, then the script lease. None without a user's leader script."""
+    """Return the longest pause, and the setting that contributes most to it; None if the user has given no job.
+
+    The pause is the longest election timeout, `election_ms`, plus the wait for the script lease to expire.
+    """
     leader = settings.programs.get("leader")
     if leader is None or leader.is_bundled:
         return None
-    keys = {
+    setting_by_part = {
         "yield after": _ELECTION if settings.yield_after_ms == election_ms else "hooks.yield_after_ms",
         "grace": "hooks.grace_ms",
         "kill margin": "hooks.kill_margin_ms",
     }
-    shares = Counter({_ELECTION: election_ms, "hooks.clock_drift_max": waits_ms(settings) - settings.handover_ms})
+    ms_by_setting = Counter(
+        {_ELECTION: election_ms, "hooks.clock_drift_max": waits_ms(settings) - settings.handover_ms}
+    )
     for part in parts(settings):
-        shares[keys.get(part.what, f"hooks.{part.what}.timeout_ms")] += part.ms
-    return HostLoss(shares.total(), shares.most_common(1)[0][0], power_off_ms(settings, election_ms))
+        ms_by_setting[setting_by_part.get(part.what, f"hooks.{part.what}.timeout_ms")] += part.ms
+    return HostLoss(ms_by_setting.total(), ms_by_setting.most_common(1)[0][0], power_off_ms(settings, election_ms))
 
 
 def power_off_ms(settings: HookSettings, election_ms: int) -> int | None:
@@ -33,6 +38,6 @@ def power_off_ms(settings: HookSettings, election_ms: int) -> int | None:
 
 
 def start_lines(config: Config) -> list[str]:
-    """Return that line for a configuration whose scripts are checked; nothing without a user's leader script."""
+    """Return the line on the pause, if it is worth printing. The hooks of `config` must have passed their checks."""
     loss = host_loss(hook_settings(config, "", {}), config.election.timeout_upper_ms)
     return [describe(loss)] if loss is not None and is_worth_a_line(config) else []

@@ -1,4 +1,7 @@
-"""The line on the pause after the loss of a host. ``zraft status`` prints it without loading what computes it."""
+"""The line that says how long the job pauses after the loss of its host.
+
+It is separate from `host_loss`, so that ``zraft status`` can print it without loading the code that computes the pause.
+"""
 
 from zraft.config import Config
 from zraft.config.endpoints import host_of, is_private
@@ -6,7 +9,7 @@ from zraft.config.job.edit import FLAGS
 from zraft.wire.scriptlease import HostLoss
 
 LONG_MS = 15_000
-"""Above this pause, the setting that counts most is named."""
+"""For a longer pause, the line also names the setting that contributes most to it."""
 
 
 def describe(loss: HostLoss) -> str:
@@ -14,8 +17,8 @@ def describe(loss: HostLoss) -> str:
     if loss.power_off_ms is not None:
         return f"failover: the job pauses {with_power_off(loss.power_off_ms)}"
     flag = FLAGS["follower_timeout_s"]
-    way = f"shorten it with {flag.name}" if loss.setting == flag.key else "zraft help failover"
-    advice = f"; {loss.setting} counts most: {way}" if loss.pause_ms > LONG_MS else ""
+    remedy = f"shorten it with {flag.name}" if loss.setting == flag.key else "zraft help failover"
+    advice = f"; {loss.setting} counts most: {remedy}" if loss.pause_ms > LONG_MS else ""
     return f"failover: the job pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
 
 

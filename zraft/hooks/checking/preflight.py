@@ -1,4 +1,4 @@
-"""The preflight check: could this host start the leader script now? It looks at files, and runs no program.
+"""The preflight check: could this host start the job now? It looks at files, and runs no program.
 
 Without it, a standby that has lost the job's program would look healthy until a failover needs it. A standby that fails
 the check is unfit, so the check fails only on what is certain. It passes a shell line that it cannot follow.
@@ -6,7 +6,7 @@ the check is unfit, so the check fails only on what is certain. It passes a shel
 `shellcheck` looks further into a line, since a start may also warn of what is merely likely.
 
 A node without a job loads this module late, perhaps after an upgrade has replaced the package. So the imports, and the
-check of the bundled script, may use only names that the last release has.
+check of the bundled hook, may use only names that the last release has.
 """
 
 import os
@@ -25,33 +25,37 @@ from zraft.job.scriptenv import Account, ScriptEnvironment, account_of
 from zraft.job.shellwords import chain_of, is_interpreter, script_operand, wrapped_command
 from zraft.system.disk import has_acl
 
-_OF_THE_SHELL = frozenset(
+_SHELL_BUILTINS = frozenset(
     """. : [ [[ alias bg bind break builtin caller case cd chdir command compgen complete continue coproc declare dirs
     disown echo enable eval exit export false fc fg for function getopts hash help history jobs kill let local logout
     mapfile popd printf pushd pwd read readarray readonly return select set shift shopt source test time times trap true
     type typeset ulimit umask unalias unset wait""".split()  # noqa: SIM905 - a list would take sixty lines
 )
-"""What dash or bash knows without a PATH."""
+"""The commands that dash or bash runs without searching the PATH."""
 _INNER_LINES_MAX = 3
+"""How many levels of nested ``sh -c`` the check follows."""
 _FIRST_LINE_BYTES = 256
 _THROUGH_ENV = re.compile(rb"#![ \t]*(?:/usr)?/bin/env[ \t]+(?:-S[ \t]*)?(\w[\w.+-]*)\s")
-"""Other options of env, and assignments, may change where it searches."""
+"""A first line such as ``#!/usr/bin/env NAME``. Other options of env, and assignments, may change where it searches."""
 
 
 class Needs(NamedTuple):
-    """What the leader script needs of its host."""
+    """What the job needs of its host."""
 
     words: tuple[str, ...]
-    """The user's command, without a holder of floating IPs."""
+    """The user's command, without the ``zraft-floating-ip`` that may wrap it."""
     cwd: str
     path: str
     user: str | None = None
     program: str | None = None
-    """The project's own file of a program on the PATH. Another one of that name would lack the job's packages."""
+    """The file in the project as which the PATH found the job's program, such as a virtual environment's python.
+
+    Another program of that name would lack the job's packages.
+    """
 
     @classmethod
     def of(cls, config: Config, script: HookProgram) -> "Needs":
-        """Return the needs of a script of this configuration; raise as `ScriptEnvironment.of` does."""
+        """Return the needs of the leader hook of this configuration; raise as `ScriptEnvironment.of` does."""
         found = ScriptEnvironment.of(script, config)
         cwd = found.cwd or os.path.dirname(config.path) or "/"
         program = jobshell.project_program(config) if script.inherit_env else None
@@ -92,7 +96,7 @@ def _searched_interpreter(path: str) -> str:
 
 
 class _Start(NamedTuple):
-    """The directory, the PATH and the user with which a command starts. Each method returns an error, or nothing."""
+    """The directory, the PATH and the user with which a command starts. Each method returns an error, or ""."""
 
     cwd: str
     path: str
@@ -109,9 +113,10 @@ class _Start(NamedTuple):
         return self._user_error(self.cwd)
 
     def command_error(self, words: Sequence[str | None], *, by_shell: bool) -> str:
+        """Check a command, and the command or file that it runs in turn. A word is None if only the shell knows it."""
         name = next(iter(words), None)
         arguments = words[1:]
-        if not name or name.startswith("-") or (by_shell and name in _OF_THE_SHELL):
+        if not name or name.startswith("-") or (by_shell and name in _SHELL_BUILTINS):
             return ""
         if error := self._program_error(name, by_shell=by_shell):
             return error
@@ -137,6 +142,7 @@ class _Start(NamedTuple):
         return ""
 
     def _program_error(self, name: str, *, by_shell: bool) -> str:
+        """Check a program that is named by its path, or is searched on the PATH."""
         if "/" in name:
             file = os.path.join(self.cwd, name.removeprefix("./"))
             return self._file_error(file, by_shell=by_shell) or self._interpreter_error(file)
@@ -151,6 +157,7 @@ class _Start(NamedTuple):
         return errors[0] if all(errors) else self._interpreter_error(files[errors.index("")])
 
     def _interpreter_error(self, file: str) -> str:
+        """Check that the PATH has the interpreter that a file names with ``#!/usr/bin/env``."""
         try:
             name = _searched_interpreter(file)
         except OSError:  # A binary program need not be readable. Otherwise as in `_file_error`.
@@ -169,15 +176,20 @@ class _Start(NamedTuple):
         return f"{file}: {why}" if why else self._user_error(file)
 
     def _operand_error(self, interpreter: str, operand: str) -> str:
+        """Check the file that an interpreter runs, such as ``job.py`` in ``python job.py``."""
         name = os.path.basename(interpreter)
-        searches = (name == "node" and not os.path.splitext(operand)[1]) or (name.endswith("sh") and "/" not in operand)
+        # Node tries several suffixes, and a shell may search the PATH.
+        may_look_elsewhere = (name == "node" and not os.path.splitext(operand)[1]) or (
+            name.endswith("sh") and "/" not in operand
+        )
         file = os.path.join(self.cwd, operand.removeprefix("./"))
         if not operand or not _is_gone(file):
             return ""
         is_on_path = any(not _is_gone(os.path.join(self.cwd, each, operand)) for each in self.path.split(os.pathsep))
-        return "" if searches and (name == "node" or is_on_path) else f"there is no file {file} for {name}"
+        return "" if may_look_elsewhere and (name == "node" or is_on_path) else f"there is no file {file} for {name}"
 
     def _user_error(self, path: str) -> str:
+        """Check that the job's user can reach a path. A step with an access control list counts as accessible."""
         if self.account is None:
             return ""
         try:

@@ -8,7 +8,7 @@ part              answers                                             with
 ================  ==================================================  ================================================
 `lifecycle`       Which state is the leader hook in?                  `restart_policy`: what follows its exit
 `ordered_runs`    Which run is a report about?
-`owed_cleanups`   Is a cleanup still owed?                            `debts`: the runs that nothing has undone
+`owed_cleanups`   Is a cleanup still pending?                          `debts`: the runs that nothing has undone
 `role_hooks`      When is a failed follower hook repeated, and when   `retries`: the backoff; `following`: a missed
                   does a notification run?                            leader
 `leader_hook`     Is the job ready, and has it failed?                `last_run`: the evidence; `leftovers` and
@@ -19,7 +19,7 @@ part              answers                                             with
 ================  ==================================================  ================================================
 
 `hook_events` turns a report of the guard into an event; `zraft.hooks.running.guard_reports` has those reports, and
-`zraft.wire.script_exit` says whether a run has failed. Three modules only watch: `start_stop` for a pair that lacks a
-mode, `last_cleanup` for a cleanup that failed or timed out, and `run_history` for the runs on all nodes.
+`zraft.wire.script_exit` says whether a run has failed. Three modules only watch: `start_stop` for a leader hook that
+lacks a mode, `last_cleanup` for a cleanup that failed or timed out, and `run_history` for the runs on all nodes.
 `previous_runs` reads what earlier processes of the node have left.
 """

@@ -5,6 +5,7 @@ work. If they are helpers of a worker, all is well. Only a health check can tell
 """
 
 LOOP_RUNS = 2
+"""How many such runs in a row count as a loop."""
 
 
 class DaemonLoop:
@@ -14,6 +15,7 @@ class DaemonLoop:
         self._runs = 0
         """How many runs in a row have left processes."""
         self._longest_ms = 0.0
+        """The duration of the longest of those runs."""
         self._has_check_passed = False
 
     def check_passed(self) -> None:
@@ -26,5 +28,8 @@ class DaemonLoop:
         self._longest_ms = max(self._longest_ms, lasted_ms) if has_left_processes else 0
 
     def goes_on(self, running_ms: float) -> bool:
-        """Return whether there is such a loop. A run that lasts twice as long as the others stays in the foreground."""
+        """Return whether there is such a loop, given that the current run has lasted `running_ms`.
+
+        A run that lasts twice as long as the earlier ones is taken to stay in the foreground, which ends the loop.
+        """
         return self._runs >= LOOP_RUNS and not self._has_check_passed and running_ms < 2 * self._longest_ms

@@ -1,8 +1,9 @@
-"""Tracks the runs of the `leader` script that no cleanup has undone. No I/O.
+"""Tracks pending cleanups: the runs of the leader hook that no follower hook or stop hook has undone yet. No I/O.
 
-Each start of that script is a debt, and a cleanup that succeeds settles it. A new run usually takes the debt of the
-last one over, since it uses the same service. But a start script in another release may start a second service. Then
-both debts stand, and each needs a cleanup in its own release, the newest first.
+The code calls a pending cleanup a *debt*. Each start of the leader hook adds one, and a cleanup that succeeds removes
+it. A new run usually takes over the debt of the last one, since it uses the same service. But after a deployment has
+switched a link such as ``current``, a hook that only starts a service may start a second one, from the new release.
+Then both debts remain, and each needs a cleanup in its own release, the newest first.
 
 The debts follow from the `hook` events, so the node's next process finds them by reading those again. Old events are
 deleted, and a cleanup may fail for days. So the events of a cleanup also carry the debts that remain, as ``owed``.
@@ -20,31 +21,37 @@ from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.script_exit import Result, result_of
 
 DEBTS_MAX = 16
-"""They must fit into an event. Beyond this the oldest is dropped, of which the status has long warned."""
+"""The debts must fit into an event. Beyond this number the oldest is dropped; the status has long warned of it."""
 
 
 class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A run of the `leader` script that no cleanup has undone."""
+    """A pending cleanup: a run of the leader hook that has not been undone. The field names are stored in events."""
 
     job: int = 0
-    """Stands for the definition of that script; 0 if the run needs no cleanup, or was recorded up to 0.17."""
+    """A checksum of the leader hook's definition; 0 if the run needs no cleanup, or was recorded by 0.17 or earlier."""
     cleaner: str = ""
-    """The event of the user's script that undoes it: ``follower``, or else ``stop``; empty if there is neither."""
+    """The event of the user's hook that undoes it: ``follower``, or else ``stop``; empty if there is neither."""
     cleanup: int = 0
-    """Stands for the definition of that script."""
+    """A checksum of the definition of that cleanup hook."""
     is_lasting: bool = False
-    """Whether it was the run of a start script: a oneshot, or a script without a mode that has exited with 0."""
+    """Whether the run's effects outlast it: the hook is a oneshot, or has no mode and has exited with 0."""
     links: str = ""
-    """The snapshot of `zraft.system.links` from its start."""
+    """Where the symbolic links pointed when the run started, as a snapshot of `zraft.system.links`."""
     has_failed: bool = False
     """Whether a cleanup has failed to undo it."""
 
     def is_given_up_for(self, new: "Debt") -> bool:
-        """Return whether a node with the definitions of `new` has neither the script of this run nor its cleanup."""
+        """Return whether to drop this debt, since both the leader hook and its cleanup hook have been replaced.
+
+        `new` is the debt that a run would create under the current configuration.
+        """
         return self.job not in (0, new.job) and not (self.cleaner and self.cleanup == new.cleanup)
 
     def inherited_by(self, new: "Debt") -> "Debt":
-        """Return this debt under the definitions of `new`. Another cleanup script need not exist in the old release."""
+        """Return this debt with the checksums of `new`, which stands for the current configuration.
+
+        If the cleanup hook has changed, the links are dropped, because the new hook need not exist in the old release.
+        """
         links = self.links if self.cleanup in (0, new.cleanup) else ""
         is_lasting = self.is_lasting if self.job else new.is_lasting
         return replace(new, is_lasting=is_lasting, links=links, has_failed=self.has_failed)
@@ -60,8 +67,9 @@ class Debts:
         self.new = new
         self._ignores_failures = ignores_failures
         self._recorded = [*earlier]
+        """The debts as the last event with ``owed`` has them."""
         self.owed = [each.inherited_by(new) for each in self._recorded if not each.is_given_up_for(new)]
-        """The oldest comes first."""
+        """The current debts, the oldest first."""
         self._cleanup_links = ""
         """The links that the last cleanup has followed."""
 
@@ -76,7 +84,7 @@ class Debts:
             self.owed = convert(event.owed, list[Debt])
         elif event.event == "leader":
             has_ended = event.state in (HookState.ENDED, HookState.KILLED)
-            is_unrecorded = has_ended and not self.owed  # The node died as the script started.
+            is_unrecorded = has_ended and not self.owed  # The node died as the hook started.
             if event.state == HookState.STARTED or is_unrecorded:
                 self._begin(event.links)
         elif event.event in CLEANERS and event.state == HookState.STARTED:
@@ -87,12 +95,12 @@ class Debts:
             self._cleanup_ended(event.event, has_succeeded=result_of(event) is Result.SUCCEEDED)
 
     def script_exited(self) -> None:
-        """Record that the newest run, of a script without a mode, has exited with 0."""
+        """Record that the newest run, of a hook without a mode, has exited with 0."""
         if self.owed and self.new.job:
             self.owed[-1] = replace(self.owed[-1], is_lasting=True)
 
     def for_record(self, event: HookEvent) -> HookEvent:
-        """Return a new event with the debts that it must record, once it is observed."""
+        """Return an event with the current debts in ``owed``, if it must record them. Call `observe` first."""
         is_of_run = event.event == "leader" and event.state in (HookState.STARTED, HookState.ENDED)
         is_of_cleanup = event.event in CLEANERS and event.is_over
         if not (is_of_run or is_of_cleanup) or not any(each.job for each in (*self._recorded, *self.owed)):
@@ -101,19 +109,21 @@ class Debts:
         return replace(event, owed=msgspec.to_builtins(self.owed))
 
     def _begin(self, links: str) -> None:
-        others = [each for each in self.owed if each.is_lasting and is_switched(each.links, links)]
+        """Add the debt of a new run. It replaces the earlier ones, except for services started from other releases."""
+        of_other_releases = [each for each in self.owed if each.is_lasting and is_switched(each.links, links)]
         if self._ignores_failures:
-            others = [each for each in others if not each.has_failed]
+            of_other_releases = [each for each in of_other_releases if not each.has_failed]
         is_lasting = self.new.is_lasting or any(each.is_lasting for each in self.owed)
-        self.owed = [*others, replace(self.new, is_lasting=is_lasting, links=links)][-DEBTS_MAX:]
+        self.owed = [*of_other_releases, replace(self.new, is_lasting=is_lasting, links=links)][-DEBTS_MAX:]
         self._cleanup_links = ""
 
     def _cleanup_ended(self, event: str, *, has_succeeded: bool) -> None:
+        """Remove the newest debt if the cleanup has succeeded in its release; mark the debt if the cleanup failed."""
         if not self.owed:
             return
         debt = self.owed[-1]
         if debt.is_lasting and event not in ("stop", debt.cleaner):
-            return  # The bundled follower script stops nothing.
+            return  # The bundled follower hook stops nothing.
         if not has_succeeded:
             self.owed[-1] = replace(debt, has_failed=True)
         elif not is_switched(debt.links, self._cleanup_links):

@@ -1,50 +1,62 @@
-"""What the `leader_changed` script says about a standby: whether it has missed a leader, and when it must run again."""
+"""Tracks whether the service on a standby follows the current leader, judging by the `leader_changed` hook. No I/O.
+
+That hook typically points a database replica at the new primary. A standby on which it fails has *missed* that leader.
+This counts against the standby only if the leader has *served*, that is, if its job has come up: no replica can follow
+a primary that never started.
+"""
 
 from zraft.hooks.deciding.health_check import Recovery
 from zraft.raft.types import Term
 
 
 class Following:
-    """Tracks the leaders that one node should follow. `failure` is how `leader_changed` has last failed. No I/O."""
+    """Decides whether a failure of `leader_changed` counts against this node, and when the hook must run again.
+
+    The parameter `failure` is always how that hook has last failed; empty if it has not.
+    """
 
     def __init__(self) -> None:
         self._term: Term = 0
+        """The newest term whose leader was another node."""
         self._has_served = False
-        """The newest term whose leader was another node, and whether its script has served."""
+        """Whether the job of that leader has come up."""
         self._has_missed = False
-        """Whether the script has failed for an earlier leader that served, and has not succeeded since."""
-        self._doubts = 0
-        """How often in a row the check has recovered from a failure soon after the script."""
+        """Whether the hook has failed for an earlier leader that served, and has not succeeded since."""
+        self._doubtful_recoveries = 0
+        """How often in a row the health check has recovered from a failure that the hook itself may have caused."""
 
     def observe(self, term: Term, failure: str, *, has_served: bool) -> None:
-        """Record what the leader of `term`, another node, says of its script."""
+        """Record whether the job has come up on the leader of `term`, which is another node."""
         if term != self._term:
             self._has_missed = bool(self.blame(failure))
-            self._doubts = 0
+            self._doubtful_recoveries = 0
         self._term = term
         self._has_served = has_served
 
     def caught_up(self) -> None:
-        """Record that the script has succeeded."""
+        """Record that the hook has succeeded."""
         self._has_missed = False
 
     def blame(self, failure: str) -> str:
-        """Return `failure`, unless it only concerns a leader that has never served."""
+        """Return `failure` if it counts against this node; "" if it only concerns a leader that has never served."""
         return failure if self._has_missed or self._has_served else ""
 
     def check_recovered(self, kind: Recovery) -> bool:
-        """Return whether to run the script again: a database that has restarted may have forgotten its primary.
+        """Handle a recovery of the health check; return whether to run the hook again.
 
-        The script itself may have restarted the database. In doubt it is repeated once, so that it comes to rest.
+        A database that has restarted may have forgotten its primary. But the hook itself may have restarted the
+        database. If that is possible, the hook is repeated only once, so that it cannot trigger itself for ever.
         """
         if kind >= Recovery.SOON_AFTER_SCRIPT:
-            self._doubts = 0 if kind is Recovery.BY_ITSELF else self._doubts + 1
-        return kind >= Recovery.SOON_AFTER_SCRIPT and self._doubts <= 1
+            self._doubtful_recoveries = 0 if kind is Recovery.BY_ITSELF else self._doubtful_recoveries + 1
+        return kind >= Recovery.SOON_AFTER_SCRIPT and self._doubtful_recoveries <= 1
 
     @property
     def warning(self) -> str:
-        """For ``zraft status``; empty unless a repeat was left out in doubt."""
+        """The warning for ``zraft status``; empty unless `check_recovered` has stopped repeating the hook."""
+        if self._doubtful_recoveries <= 1:
+            return ""
         return (
             "its check keeps failing soon after the leader_changed script, so that is no longer repeated;"
             " let the script wait for its effects, and restart this node if its service has lost the leader"
-        ) * (self._doubts > 1)
+        )

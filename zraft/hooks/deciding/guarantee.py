@@ -1,25 +1,30 @@
-"""Why two `leader` scripts never run at once, and how long the next leader waits for that. No I/O.
+"""Why two leader hooks never run at once, and how long the next leader waits for that. No I/O.
 
-The **script lease** of a term prevents two `leader` scripts from running at once. Elections alone cannot do this:
-leadership moves within milliseconds, but a script needs seconds to end. Why the lease is safe:
+The **script lease** of a term prevents two leader hooks from running at once. Elections alone cannot do this:
+leadership moves within milliseconds, but a hook needs seconds to end.
 
-1. The guard ends a `leader` script ``yield_after_ms`` after the *sending* of the last heartbeat round that a quorum
-   answered in its term. At most ``grace_ms + kill_margin_ms`` later, it has killed the script and everything that the
-   script has started. A retry or a restart runs under the same lease, with the same deadline. For a pause, see 7.
+The *holder* is the node that has the lease. A *notice* is the message by which the holder's guard tells the other nodes
+that the lease has ended. It contains a secret that the guard reveals only then. A *pause* is ``zraft hooks pause``.
+
+Why the lease is safe:
+
+1. The guard ends a leader hook ``yield_after_ms`` after the *sending* of the last heartbeat round that a quorum
+   answered in its term. At most ``grace_ms + kill_margin_ms`` later, it has killed the hook and everything that the
+   hook has started. A retry or a restart runs under the same lease, with the same deadline. For a pause, see 7.
 2. A voter that has voted in a newer term answers no heartbeat round of an older one. The quorum that answers a round
    and the quorum that elects a leader have a voter in common. So every round that counted for an old leader was sent
    before the next leader won.
-3. Hence, once a leader has won and ``handover_ms`` (the sum of these times) has passed, the scripts of all earlier
+3. Hence, once a leader has won and ``handover_ms`` (the sum of these times) has passed, the hooks of all earlier
    leaders are gone. Clock rates may differ, so the leader waits longer by the largest permitted difference
    (`free_from`).
 4. By then the leader has applied an entry of its own term, so its log contains every lease ever committed (leader
-   completeness). No script runs under an uncommitted lease, because the guard gets its order only after the entry is
+   completeness). No hook runs under an uncommitted lease, because the guard gets its order only after the entry is
    committed and applied.
 5. Only the last lease matters: its holder had waited for the one before. By induction this covers all earlier leases.
-   A node does not wait for its own notice. So it requests no lease while its old script or that script's cleanup is
+   A node does not wait for its own notice. So it requests no lease while its old hook or that hook's cleanup is
    still ending: the notice of an unused new lease would hide them. `HookScheduler.wants_lease` checks that, by the
    runs whose end the guard has not reported (`OrderedRuns.active`).
-6. A notice ends the wait earlier. It proves that the guard has found no process of the script left, and it cannot be
+6. A notice ends the wait earlier. It proves that the guard has found no process of the hook left, and it cannot be
    forged.
 7. A pause takes the deadline of step 1 away, but only after the log has marked the lease as *unbounded*. By step 4,
    the next leader knows that mark, and no time ends its wait. One of three things does:
@@ -32,7 +37,7 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
      learned of its removal, or its host is off. So only an operator removes, replaces or renews such a member, and the
      commands ask first (`zraft.client.job.removal`). No pause begins while its holder is being replaced.
 8. A stop of the job takes no deadline away, and shortens no wait. From its proof until a start is committed, no
-   `leader` script runs:
+   leader hook runs:
 
    * A new lease that follows the stop in the log is void. So by steps 4 and 5, only the last lease before it matters.
    * Step 3 counts from the election of a later leader, since a holder that still leads could renew its lease. So the
@@ -40,8 +45,8 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
      leader of a later term has a proof.
    * That proof is a notice, or the handover time. For an unbounded lease it is only a notice: the assumption of step 7
      does not count here. No pause begins during a stop, and no stop during a pause.
-   * Neither says that a `follower` script has stopped a service. The guard also sends its notice after a failed
-     cleanup, and in mode ``service`` before the cleanup. So if the user has such a script, the last holder must report
+   * Neither says that a follower hook has stopped a service. The guard also sends its notice after a failed
+     cleanup, and in mode ``service`` before the cleanup. So if the user has such a hook, the last holder must report
      its success, in that later term. The holder reports the cleanup as owed from before each run starts, and starts no
      run once it knows a later term. So no outdated report claims a success.
    * The leader records the proof with the number of the stop, and the command reads it linearizably. So a deposed
@@ -88,22 +93,22 @@ def free_from(held: HeldLease | None, since_ms: float, shown: bool, others: Coll
     """Return the time from which a leader may acquire the script lease, given the last lease in the log, `held`.
 
     `since_ms` is when that lease ended at the latest, by this leader's clock: when this leader won, or later, when it
-    noticed that the holder was removed. `shown` says that a notice proves that nothing is left of the lease's script.
+    noticed that the holder was removed. `shown` says that a notice proves that nothing is left of the lease's hook.
     `drift` is `clock_drift_max`.
 
     `others` are the other members. An old lease of this node itself never causes an endless wait, because the node
-    knows when its script has ended, and requests no lease before.
+    knows when its hook has ended, and requests no lease before.
     """
     if held is None or shown:
         return since_ms
     if held.unbounded and held.lease.node in others:
-        # The script may run without a deadline. Only a notice or the removal of its node ends the wait.
+        # The hook may run without a deadline. Only a notice or the removal of its node ends the wait.
         return float("inf")
     return since_ms + held.lease.handover_ms * (1 + drift) / (1 - drift)
 
 
 class Part(NamedTuple):
-    """One named part of the longest time that the next leader waits before it runs its script."""
+    """One named part of the longest time that the next leader waits before it starts the job."""
 
     what: str
     ms: int
@@ -120,6 +125,6 @@ def parts(settings: HookSettings) -> list[Part]:
 
 
 def waits_ms(settings: HookSettings) -> int:
-    """Return how long the next leader waits at most before it runs its script, allowing for clock drift."""
+    """Return how long the next leader waits at most before it starts the job, allowing for clock drift."""
     drift = settings.clock_drift_max
     return math.ceil(settings.handover_ms * (1 + drift) / (1 - drift))

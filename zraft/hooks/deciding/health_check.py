@@ -1,6 +1,10 @@
-"""The health check: a script of the user, run again and again, that decides whether the node is fit to lead.
+"""The health check: a program of the user that runs periodically, and decides whether the node is fit to lead.
 
-It has its own guard, so that the check and the other scripts never wait for each other.
+It has its own guard, so that the check and the other hooks never wait for each other.
+
+`HealthCheck` talks to that guard, and `CheckState` makes the decisions. The check can only be judged together with the
+hooks, which start and reconfigure the service that it tests. `CheckContext` says what they have done. A *role hook* is
+the follower hook or `leader_changed`. A *probe* is an extra run of the check soon after the job's start.
 """
 
 from collections.abc import Callable, Mapping
@@ -25,13 +29,18 @@ from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 OUTPUT_MAX = 200
 """How many characters of the last line of output are kept."""
 EARNED_START_MS_MAX = 300_000
-"""The longest start period that a node gives a leader script by itself."""
+"""The limit of the start period that a node grants by itself, after the job was too slow to pass the check."""
 AFTEREFFECT_MS = 30_000
-"""For how long a role script may still make the check fail, as by a restart that it does not wait for."""
-PROBE_AFTER_MS, PROBE_EVERY_MS_MAX, PROBING_MS = 250, 2_000, 60_000
-"""After a start of the leader script, the check has extra runs until it passes: when the first is, the longest time
-between two, and for how long, unless the start period is longer. Their failures do not count, so a slow service has as
-much time as `interval_ms` and `fall` give it."""
+"""For how long after its end a role hook may still make the check fail, as by a restart that it does not wait for."""
+PROBE_AFTER_MS = 250
+"""The time from the job's start to the first probe. Probes go on until the check passes.
+
+Their failures do not count, so a slow service has as much time as `interval_ms` and `fall` give it.
+"""
+PROBE_EVERY_MS_MAX = 2_000
+"""The longest time between two probes."""
+PROBING_MS = 60_000
+"""For how long after the job's start there are probes, unless the start period is longer."""
 FIRST_POLL_MS = 20.0
 """How often to look for the result of the first run. No heartbeat wakes the node before there is a leader."""
 
@@ -45,7 +54,7 @@ class CheckSettings(msgspec.Struct, frozen=True):
     cluster: str
     """Node and cluster name, passed on as ZRAFT_NODE and ZRAFT_CLUSTER."""
     base_env: Mapping[str, str]
-    """The node's environment. The check gets the same variables of it as other scripts."""
+    """The node's environment. The check gets the same variables of it as other hooks."""
     cwd: str
     interval_ms: int
     """Time from the start of one run to the start of the next."""
@@ -59,34 +68,34 @@ class CheckSettings(msgspec.Struct, frozen=True):
     env: Mapping[str, str] = {}
     """The configured environment variables. Like `user`, they come from `ScriptEnvironment`."""
     is_required: bool = False
-    """Whether an unfit node must not start the leader script even as the last resort."""
+    """Whether an unfit node must not start the job even as the last resort."""
     start_period_ms: int = 0
-    """How long after the start of the leader script failures do not count, unless a run has passed since."""
+    """How long after the start of the job failures do not count, unless a run has passed since."""
     is_only_one: bool = False
     """Whether the check passes on one host at a time."""
     inherits_env: bool = False
     is_only_leader: bool = False
-    """Whether the check runs only beside the leader script, and counts as passed at all other times."""
+    """Whether the check runs only beside the job, and counts as passed at all other times."""
 
 
 class CheckContext(NamedTuple):
-    """What the other scripts of the node have done, as far as the health check must know."""
+    """What the other hooks of the node have done, as far as the health check must know."""
 
     leader_run: int = 0
-    """The number of the run of the leader script that is in effect; 0 if none is.
+    """The number of the run of the job that is in effect; 0 if none is.
 
     An automatic restart keeps the number, and so the failures and the start period, unless the check has passed.
     """
     role_run: int = 0
-    """The number of the newest successful run of the user's `follower` or `leader_changed` script."""
+    """The number of the newest successful run of the user's `follower` or `leader_changed` hook."""
     leader: NodeId = ""
     leader_host: str = ""
     too_short_ms: float = 0
-    """How long the last run of the leader script has had, if it was ended because the check never passed."""
+    """How long the job's last run has lasted, if it was ended because the check never passed; else 0."""
     lost_run: int = 0
-    """See `Leftovers.lost_run`."""
+    """The newest run of the leader hook whose daemon is gone; see `Leftovers.lost_run`."""
     is_restarting: bool = False
-    """Whether the leader script is being ended for a restart. No run of the check counts then."""
+    """Whether the job is being ended for a restart. No run of the check counts then."""
     leader_run_at: float = 0
     """When `leader_run` has started."""
     job_starts: int = 0
@@ -97,12 +106,13 @@ class Recovery(IntEnum):
     """What may explain that a failing check passes again. Only the last is sure evidence of a repair."""
 
     OTHER_QUESTION = 0
-    """The check has not failed since a script changed the node's role: it may have been asked something easier."""
+    """The check has not failed since a hook changed the node's role, and it may test less in the new role."""
     AFTER_SCRIPT = 1
-    """The check has not passed between a script and this failure, so the script may have caused the failure."""
+    """The check has not passed between a hook and this failure, so the hook may have caused the failure."""
     SOON_AFTER_SCRIPT = 2
-    """The check has passed in between, but failed within `AFTEREFFECT_MS`: the script may act with a delay."""
+    """The check has passed in between, but failed within `AFTEREFFECT_MS`: the hook may act with a delay."""
     BY_ITSELF = 3
+    """No hook explains the failure or the recovery."""
 
 
 class CheckResult(NamedTuple):
@@ -116,7 +126,7 @@ class CheckResult(NamedTuple):
     is_starting: bool = False
     """Whether the start period lasts."""
     is_unproven: bool = False
-    """Whether the leader script is in effect, and no run has passed since its start."""
+    """Whether the job is in effect, and no run has passed since its start."""
     confirmed_run: float = inf
     """The `CheckContext.role_run` of the newest run of the check; -1 if that has failed."""
     recoveries: int = 0
@@ -129,26 +139,26 @@ class CheckResult(NamedTuple):
     link_failure: str = ""
     """Why the host cannot hold its floating IPs. The node finds that out itself, beside the user's check."""
     lacks_address: bool = False
-    """Whether a floating IP of the leader script is not on this host; found in the same way."""
+    """Whether a floating IP of the job is not on this host; found in the same way."""
     job_failure: str = ""
-    """Why the host could not start the leader script, by `zraft.hooks.checking.preflight`."""
+    """Why the host could not start the job, by `zraft.hooks.checking.preflight`."""
     is_failure_old: bool = False
-    """Whether the check failed before the leader script started, and has not failed `fall` times under it."""
+    """Whether the check failed before the job started, and has not failed `fall` times since."""
     passed_after_loss: int = 0
     """The `CheckContext.lost_run` of the newest run that has passed."""
     round_ms: int = 0
-    """One interval and one timeout."""
+    """The check's interval plus its timeout; 0 without a check."""
     passed_after_start: float = inf
     """The `CheckContext.job_starts` of the newest run that has passed."""
 
     @property
     def has_passed(self) -> bool:
-        """Whether there is a check, and it passes under the leader script that is in effect."""
+        """Whether there is a check, and it passes under the job that is in effect."""
         return bool(self.round_ms) and not (self.failure or self.is_unchecked or self.is_unproven)
 
     @property
     def fails_run(self) -> bool:
-        """Whether the run of the leader script that is in effect has failed by the check."""
+        """Whether the run of the job that is in effect has failed by the check."""
         return bool(self.failure) and not (self.is_starting or self.is_failure_old)
 
 
@@ -156,7 +166,7 @@ class HealthCheck:
     """Runs the health check. Only `close` blocks.
 
     If its guard ends, this counts as a failure, and the next run gets a new guard. All these guards share the file
-    `lock`, which prevents two of their scripts from running at once.
+    `lock`, which prevents two of their hooks from running at once.
     """
 
     def __init__(self, settings: CheckSettings, lock: Path, log: Callable[[str, str], None]) -> None:
@@ -175,24 +185,24 @@ class HealthCheck:
 
         Must be called in each turn of the event loop, hence at least once per heartbeat.
         """
-        news = ""
+        log_line = ""
         self._state.observe(context, now_ms)
         for report in [] if self._guard is None else self._guard.receive():
-            news = self._state.reported(report) or news
+            log_line = self._state.reported(report) or log_line
         if self._guard is not None and self._guard.closed is not None:
             self._log("ERROR", f"guard of the health check failed: {self._guard.closed}")
             self._guard.close(0, lambda report: None)
             self._guard = None
             lost = Failed(seq=self._run, exit_code=None, reason="its guard has ended")
-            news = self._state.reported(lost) or news
+            log_line = self._state.reported(lost) or log_line
         order = self._state.tick(now_ms)
         if order is not None:
             self._run = order["seq"]
-            news = self._start(order) or news
+            log_line = self._start(order) or log_line
         if self._guard is not None:
             self._guard.flush()
-        if news:
-            self._log("INFO" if self._state.fit else "ERROR", news)
+        if log_line:
+            self._log("INFO" if self._state.fit else "ERROR", log_line)
         before = self.result
         self.result = self._state.result
         self.deadline = min(self._state.deadline, now_ms + FIRST_POLL_MS if self.result.is_unchecked else inf)
@@ -203,6 +213,7 @@ class HealthCheck:
         self._state.variables = variables
 
     def _start(self, order: RunOrder) -> str:
+        """Send the order to the guard, which is started if need be; return a log line as `CheckState.reported` does."""
         try:
             self._guard = self._guard or GuardProcess(0, self._lock)
         except OSError as error:
@@ -227,10 +238,14 @@ class CheckState:
         """Whether the check passes. The first run decides alone; later it takes `rise` or `fall` runs in a row."""
         self._due_at = 0.0
         """When the next regular run is due."""
-        self._probe_at, self._probe_wait_ms, self._probing_until = inf, 0.0, 0.0
-        """When the next extra run is due, how long it has been waited for, and when such runs end."""
+        self._probe_at = inf
+        """When the next probe is due."""
+        self._probe_wait_ms = 0.0
+        """The current time between two probes. It doubles with each."""
+        self._probing_until = 0.0
+        """When the probes end."""
         self._is_probe = False
-        """Whether the newest run is an extra one."""
+        """Whether the newest run is a probe."""
         self._seq = 0
         """Number of the newest run."""
         self._running = False
@@ -246,18 +261,22 @@ class CheckState:
         self._failed_output = ""
         """The same for the newest run that has failed."""
         self._results: set[bool] = set()
-        """Whether runs have passed, and whether runs have failed, since a script last changed the context."""
+        """The results of the runs since a hook last changed the context: True if any passed, False if any failed."""
         self._recovery = Recovery.BY_ITSELF
-        self._aftereffect_until = self._now_ms = self._passed_at = 0.0
-        """Until when the last role script may have effects; the time now, and at the end of the last passed run."""
+        self._aftereffect_until = 0.0
+        """Until when the last role hook may make the check fail."""
+        self._now_ms = 0.0
+        self._passed_at = 0.0
+        """When the newest run that passed has ended."""
         self._confirmed_run = -1
+        """See `CheckResult`, also for the other fields that `result` copies."""
         self._recoveries = 0
         self._proven_run = 0
         """The `CheckContext.leader_run` of the newest run that has passed."""
         self._passed_after_loss = 0
         self._passed_after_start = 0
         self._failures_left = 0
-        """How many more failures show that the leader script has failed, if it has started on an unfit node."""
+        """How many more failures show that the job has failed, if it has started on an unfit node."""
 
     @property
     def deadline(self) -> float:
@@ -293,9 +312,9 @@ class CheckState:
         )
 
     def observe(self, context: CheckContext, now_ms: float) -> None:
-        """Follow the other scripts and the time. Call this before `reported` and `tick`."""
+        """Follow the other hooks and the time. Call this before `reported` and `tick`."""
         if context.leader_run != self._context.leader_run:
-            self._streak = 0  # Runs for another role have asked another question.
+            self._streak = 0  # The check may test something else in another role.
             self._start_period_until = now_ms + self._start_period_ms(context) if context.leader_run else -inf
             self._failures_left = self._settings.fall if context.leader_run and not self.fit else 0
             self._probe_at = now_ms + PROBE_AFTER_MS if context.leader_run else inf
@@ -324,14 +343,18 @@ class CheckState:
         settings = self._settings
         is_regular = now_ms >= self._due_at or self._is_due_after_start
         if is_regular:
-            self._due_at, self._is_probe = now_ms + settings.interval_ms, False  # An extra run may take its place.
+            self._due_at = now_ms + settings.interval_ms
+            self._is_probe = False  # A probe that is still running now counts as the regular run.
         if now_ms >= self._probe_at:
             self._probe_wait_ms = min(2 * self._probe_wait_ms, PROBE_EVERY_MS_MAX)
             self._probe_at = now_ms + self._probe_wait_ms if now_ms < self._probing_until else inf
         if self._running:
             return None
         self._seq += 1
-        self._running, self._run_context, self._output, self._is_probe = True, self._context, "", not is_regular
+        self._running = True
+        self._run_context = self._context
+        self._output = ""
+        self._is_probe = not is_regular
         if settings.is_only_leader and not self._context.leader_run:
             self.reported(Ended(seq=self._seq, exit_code=0, duration_ms=0, reason=ExitReason.EXIT))
             return None
@@ -372,32 +395,37 @@ class CheckState:
         return ""
 
     def _ended(self, end: ScriptExit) -> str:
-        self._running, before = False, self.result
-        good = end.result is Result.SUCCEEDED
-        is_excused = not good and (before.is_starting or self._is_probe)
+        """Count the result of a run, unless it is excused or outdated; return a log line if the fitness has changed."""
+        before = self.result
+        self._running = False
+        has_passed = end.result is Result.SUCCEEDED
+        is_excused = not has_passed and (before.is_starting or self._is_probe)
         if self._run_context.leader_run != self._context.leader_run or is_excused:
             return ""
         if self._context.is_restarting or self._run_context.is_restarting:
             return ""
-        self._streak = 0 if good is self.fit else self._streak + 1
-        changes = before.is_unchecked or self._streak >= self._streak_needed(before)
-        self._classify(good=good)
-        self._recoveries += good and (changes or self._confirmed_run < 0)
-        self._confirmed_run, self._start_period_until = self._run_context.role_run if good else -1, -inf
-        if good:
-            self._proven_run, self._passed_after_loss = self._context.leader_run, self._run_context.lost_run
+        self._streak = 0 if has_passed is self.fit else self._streak + 1
+        changes_fitness = before.is_unchecked or self._streak >= self._streak_needed(before)
+        self._classify(good=has_passed)
+        self._recoveries += has_passed and (changes_fitness or self._confirmed_run < 0)
+        self._confirmed_run = self._run_context.role_run if has_passed else -1
+        self._start_period_until = -inf
+        if has_passed:
+            self._proven_run = self._context.leader_run
+            self._passed_after_loss = self._run_context.lost_run
             self._passed_after_start = self._run_context.job_starts
         else:
             self._failures_left -= 1
-            self._last_failure, self._failed_output = _failure_text(end), self._output
-        if good and (self.fit or changes):
+            self._last_failure = _failure_text(end)
+            self._failed_output = self._output
+        if has_passed and (self.fit or changes_fitness):
             self._probe_at = inf
-        if not changes:
+        if not changes_fitness:
             return ""
-        self.fit = good
+        self.fit = has_passed
         self._streak = 0
         self._failures_left = 0
-        if good:
+        if has_passed:
             return "health check passed: this node is fit to lead"
         output = self._output and f": {self._output}"
         public = f"health check failed: this node is not fit to lead: {self._last_failure}"

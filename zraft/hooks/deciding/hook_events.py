@@ -12,7 +12,7 @@ from zraft.wire.script_exit import ExitReason
 
 
 def hook_event(run: OrderedRun, program: Program, report: RunReport, output: str) -> HookEvent:
-    """Return the event for a report about a run. `output` is the last line of a script that has failed."""
+    """Return the event for a report about a run. `output` is the last line of a hook that has failed."""
     event = HookEvent(
         hook=program.argv[0],
         seq=report.seq,
@@ -44,6 +44,7 @@ def hook_event(run: OrderedRun, program: Program, report: RunReport, output: str
 
 
 def _remark(report: Dropped | Stuck | Exited, stop_signal: int) -> str:
+    """Return the line that stands for a report among the output of the hook."""
     if isinstance(report, Dropped):
         return dropped_text(report.lines)
     if isinstance(report, Stuck):

@@ -1,5 +1,7 @@
 """Follows the cleanups after the newest run of the leader hook: how the last one ended, and whether one timed out.
 
+A cleanup is the run of the follower hook, or of the stop hook, that stops what the leader hook has started.
+
 A retry after a timeout proves little. A service that is still shutting down may already count as "not running", so the
 retry succeeds at once, and the next leader starts too early. Only a first try that succeeds shows that the timeout is
 long enough. No I/O.
@@ -16,6 +18,7 @@ from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 from zraft.wire.scriptlease import CleanupResult
 
 _SETTINGS = {"follower": "--follower-timeout", "stop": "hooks.stop.timeout_ms"}
+"""What sets the timeout of each cleanup hook."""
 
 
 class LastCleanup:
@@ -30,6 +33,7 @@ class LastCleanup:
         self._uncleaned_term: Term = 0
         """The term of the newest run of the leader hook; 0 once a cleanup has undone it."""
         self._is_first_try = False
+        """Whether no cleanup has ended since that run started."""
         self._timed_out = ""
         """The event of the hook that has timed out; empty once the cleanup of a later run succeeds at its first try."""
         self._has_left_processes = False

@@ -1,4 +1,9 @@
-"""Gathers the evidence on the newest `leader` run of a node, and judges it by `zraft.wire.readiness`. No I/O."""
+"""Gathers the evidence on the newest `leader` run of a node, and judges it by `zraft.wire.readiness`. No I/O.
+
+The evidence comes from three sources: the guard's reports, the health check, and the *address holder*. The latter is
+``zraft-floating-ip``, which wraps the user's command if there are floating IPs. The guard then sees only the wrapper,
+so the wrapper reports on the command. The judgement is a `Course`: the run's readiness, and how long it has lasted.
+"""
 
 from math import inf
 from typing import NamedTuple
@@ -30,7 +35,7 @@ RESTART_WITHIN_MS = 500
 _IN_DAEMON_LOOP = "it keeps exiting with 0 and leaving processes, which zraft ends; run the program in the foreground"
 _MORE_TIME = "if the leader hook needs more time, raise hooks.leader.timeout_ms"
 LONG_RUN_MS = 10_000
-"""A script without a mode that exits with 0 after this time is more likely a stopped worker than a start script."""
+"""A hook without a mode that exits with 0 after this time is more likely a stopped worker than a service's launcher."""
 
 
 class _CommandEnd(NamedTuple):
@@ -44,28 +49,34 @@ class _CommandEnd(NamedTuple):
 
 
 class LastRun:
-    """Tracks the newest run of the `leader` script, which is `program`, and the last output of each script.
+    """Tracks the newest run of the leader hook, which is `program`, and the last output of each hook.
 
     An automatic restart continues a run: the new process has the `course` and the readiness of the old one.
     """
 
     course = Course()
+    """The judgement of the newest run."""
     started_at = 0.0
     pid: int | None = None
     """The process of the user's command, while that runs."""
     last_lines: tuple[str, ...] = ()
     warning = ""
-    """For ``zraft status``, if a script without a mode has exited although it looks like a service."""
+    """For ``zraft status``, if a hook without a mode has exited although it looks like a service."""
     _run: ScriptRun | None = None
-    _changed_at = _lasts_from = 0.0
-    """When the run last changed its state, and since when it has had its floating IPs."""
+    _changed_at = 0.0
+    """When the run last changed its state."""
+    _lasts_from = 0.0
+    """Since when the run has had all its floating IPs, if any; infinite while one is missing."""
     _is_in_effect = False
+    """Whether the run still stands for the job: the node has neither given it up nor ended it."""
     is_daemon = False
     """Whether the service has exited with 0 at its start, and goes on in the processes that it has left."""
     continued_ms = 0.0
-    """How long the runs have lasted that the newest one continues."""
-    _restarts = _continuing_seq = 0
-    """The number of automatic restarts in this term, and the newest run that one of them has ordered."""
+    """The total duration of the earlier runs that the newest one continues by automatic restarts."""
+    _restarts = 0
+    """The number of automatic restarts in this term."""
+    _continuing_seq = 0
+    """The number of the newest run that is an automatic restart."""
     _exit_ms: int | None = None
     """When the service itself has exited with 0, counted from its start, if that was reported before the run's end."""
     _has_left_processes = False
@@ -73,7 +84,10 @@ class LastRun:
     """Since when the service waits for its automatic restart."""
     _advice = ""
     _run_with_channel: int | None = None
-    """The newest run whose holder has used its channel. It does so before its command can print anything."""
+    """The newest run whose address holder reports through its own pipe, and not in lines of output.
+
+    The address holder uses that pipe before its command can print anything.
+    """
     _ready_term: Term = 0
     """The newest term in which a run has been ready."""
 
@@ -90,20 +104,20 @@ class LastRun:
         `is_held` says that the node has not given that run up.
         """
         seq = report.seq
-        own_words = self._own_words(report) if isinstance(report, Output) else ""
-        if own_words.strip():
-            self._lines[seq] = own_words.strip()[:OUTPUT_MAX]
+        line = self._own_output(report) if isinstance(report, Output) else ""
+        if line.strip():
+            self._lines[seq] = line.strip()[:OUTPUT_MAX]
         if event == "leader" and not isinstance(report, Skipped):
             if seq != self.course.seq:
                 self._begin(seq, term, now_ms, is_held=is_held)
                 self.pid = report.pid if isinstance(report, Started) else None
-            if own_words.strip():
-                self.last_lines = (*self.last_lines, own_words[:OUTPUT_MAX])[-LAST_LINES:]
+            if line.strip():
+                self.last_lines = (*self.last_lines, line[:OUTPUT_MAX])[-LAST_LINES:]
             self._leader_reported(report, now_ms, is_held=is_held)
-        last = self._lines.pop(seq, "") if isinstance(report, Ended | Failed | Skipped) else ""
-        return "" if isinstance(report, Ended) and report.exit.has_code_0 else last
+        last_line = self._lines.pop(seq, "") if isinstance(report, Ended | Failed | Skipped) else ""
+        return "" if isinstance(report, Ended) and report.exit.has_code_0 else last_line
 
-    def _own_words(self, output: Output) -> str:
+    def _own_output(self, output: Output) -> str:
         """Return a line without what the holder of floating IPs has appended to it."""
         is_shared = self._program.addresses and output.stream == "stdout"
         return output.line.partition(PREFIX)[0] if is_shared else output.line
@@ -117,6 +131,7 @@ class LastRun:
         return seq == self._continuing_seq
 
     def _begin(self, seq: int, term: Term, now_ms: float, *, is_held: bool) -> None:
+        """Start to track a new run. An automatic restart keeps the judgement of the run before it."""
         if self.is_continued_by(seq):
             self.course = self.course._replace(seq=seq)
             self.continued_ms = now_ms - self.started_at
@@ -139,7 +154,7 @@ class LastRun:
         self._idle_since = inf
 
     def own_exit_after_ms(self, end: ScriptExit, duration_ms: int) -> int:
-        """Return how long the script of a run has lasted; 0 if zraft has ended it, as at its timeout."""
+        """Return how long the hook of a run has lasted; 0 if zraft has ended it, as at its timeout."""
         if end.reason != ExitReason.EXIT:
             return 0
         return duration_ms if self._exit_ms is None else self._exit_ms
@@ -153,6 +168,7 @@ class LastRun:
         return report.holder if report.seq == self._run_with_channel else from_sentence(report.line)
 
     def _leader_reported(self, report: RunReport, now_ms: float, *, is_held: bool) -> None:
+        """Handle a report about the leader hook, if it tells of the start or the end of the user's command."""
         may_exit = not self._program.is_service
         match self.of_holder(report) or report:
             case CommandStarted(pid=pid):
@@ -172,6 +188,7 @@ class LastRun:
         self._command_ended(end, now_ms, is_held=is_held, may_exit=may_exit)
 
     def _command_ended(self, end: _CommandEnd, now_ms: float, *, is_held: bool, may_exit: bool) -> None:
+        """Judge the end of the user's command. `may_exit` says that an exit with 0 means that its work is done."""
         self.pid = None
         is_own_exit = is_held and end.exit.result is not Result.STOPPED
         is_clean = end.exit.result is Result.SUCCEEDED
@@ -209,6 +226,7 @@ class LastRun:
             self._advice = self._policy.advice(has_left_processes=self._has_left_processes)
 
     def _set(self, state: str, end: ScriptExit, now_ms: float) -> None:
+        """Record the state in which the run has ended: ``done``, ``ended`` or ``failed``."""
         line = "" if state == "done" else self._lines.get(self.course.seq, "")
         self._run = ScriptRun(state, self.course.term, 0, ending(end), line)
         self._changed_at = now_ms
@@ -218,7 +236,7 @@ class LastRun:
         self._is_in_effect = False
 
     def judge(self, check: CheckResult, lease_term: Term, now_ms: float) -> None:
-        """Bring `course` up to date. `lease_term` is the term whose script the node has not given up."""
+        """Bring `course` up to date. `lease_term` is the term whose hook the node has not given up."""
         run = self._run
         before = self.course
         if run is None or before.readiness is None:
@@ -256,7 +274,7 @@ class LastRun:
 
     @property
     def has_crashed(self) -> bool:
-        """Whether the script itself has failed."""
+        """Whether the hook itself has failed."""
         return self._run is not None and self._run.state == "failed"
 
     @property
@@ -266,7 +284,7 @@ class LastRun:
 
     @property
     def has_done_its_work(self) -> bool:
-        """Whether the script is no service, and its newest run has exited with 0 and is still in effect."""
+        """Whether the hook is no service, and its newest run has exited with 0 and is still in effect."""
         return self._is_in_effect and self.course.has_succeeded and self._program.mode is not Mode.SERVICE
 
     @property
@@ -277,7 +295,7 @@ class LastRun:
         return self._idle_since + RESTART_WITHIN_MS
 
     def view(self, now_ms: float, retry_at: float | None, *, has_lost_processes: bool) -> ScriptRun | None:
-        """Return the newest run of the `leader` script; None if there was none. `retry_at` is when it may run again."""
+        """Return the newest run of the leader hook; None if there was none. `retry_at` is when it may run again."""
         if self._run is None:
             return None
         has_failed = self.course.readiness is Readiness.FAILED
@@ -302,6 +320,7 @@ class LastRun:
 
 
 def _mode_warning(program: Program, lasted_ms: float) -> str:
+    """Return a warning if a leader hook without a mode has exited with 0, but looks like a service; else ""."""
     if program.is_mode_given or program.is_bundled or not (lasted_ms > LONG_RUN_MS or program.is_pipeline):
         return ""
     how = "as the last program of its pipeline has" if program.is_pipeline else f"after {lasted_ms / 1_000:.0f} s"

@@ -17,7 +17,7 @@ class LeaderHook:
     """What the newest run of the leader hook has done, and which processes hooks have left."""
 
     passed_after_loss = 0
-    """See `CheckResult.passed_after_loss`."""
+    """The newest run that has lost its daemon, and after whose loss the health check has passed all the same."""
 
     def __init__(self, settings: HookSettings, life: Lifecycle) -> None:
         self._settings = settings
@@ -27,7 +27,7 @@ class LeaderHook:
 
     @property
     def has_lost_processes(self) -> bool:
-        """See `ScriptRun.has_lost_processes`."""
+        """Whether the daemon of the newest run is gone, and no health check has passed since."""
         return self.last.course.seq == self.leftovers.lost_run != self.passed_after_loss
 
     @property
@@ -40,17 +40,20 @@ class LeaderHook:
         return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
 
     def reported(self, run: OrderedRun, report: RunReport, now_ms: float, *, is_held: bool) -> str:
-        """Handle a report about any hook; return its last line of output if it has ended without success."""
+        """Handle a report about any hook; return its last line of output if it has ended without success.
+
+        `is_held` says that the report is about the leader hook's current run, which the node has not given up.
+        """
         output = self.last.reported(run.event, run.term, report, now_ms, is_held=is_held)
         program = self._settings.programs[run.event]
         if isinstance(report, Exited) and program.mode is Mode.SERVICE and not self.last.is_daemon:
             return output  # The keeper is ending the processes that the service has left.
-        # Behind floating IPs, only their holder sees the command's processes.
-        of_holder = self.last.of_holder(report) if run.event == "leader" else None
+        # With floating IPs, zraft-floating-ip wraps the command, and only that wrapper sees the command's processes.
+        holder_report = self.last.of_holder(report) if run.event == "leader" else None
         if is_held:
             is_past_timeout = now_ms >= self.last.started_at + (program.timeout_ms or inf)
-            self.leftovers.look_for_loss(report.seq, of_holder or report, is_past_timeout=is_past_timeout)
-        self.leftovers.reported(run.event, program, of_holder or report)
+            self.leftovers.look_for_loss(report.seq, holder_report or report, is_past_timeout=is_past_timeout)
+        self.leftovers.reported(run.event, program, holder_report or report)
         return output
 
     def ended(self, report: Ended | Failed, now_ms: float) -> bool:
@@ -70,8 +73,8 @@ class LeaderHook:
         program = self._settings.programs["leader"]
         policy = self._settings.restart_policy
         if program.is_service and program.mode is not Mode.SERVICE:
-            # A holder of floating IPs outlasts such a command, so its own exit is a failure. If it ignores failures of
-            # the command, it exits only when it has lost the addresses.
+            # zraft-floating-ip keeps the addresses after such a command has exited, so its own exit is a failure.
+            # If it ignores failures of the command, it exits only when it has lost the addresses.
             on_failure = OnFailure.STEP_DOWN if program.may_fail_behind_addresses else policy.on_failure
             policy = policy._replace(mode=Mode.SERVICE, on_failure=on_failure)
         return policy.outcome(report.exit, self.last.own_exit_after_ms(report.exit, report.duration_ms))

@@ -1,4 +1,4 @@
-"""Tracks the processes that a script leaves when it exits with 0. No I/O.
+"""Tracks the processes that a hook leaves when it exits with 0. No I/O.
 
 The leader hook may start a daemon, which runs until the node stops leading. The guard ends what other hooks leave.
 """
@@ -17,12 +17,12 @@ START_IT_ELSEWHERE = "Start that program outside of the hook, for example throug
 
 
 class Leftovers:
-    """Tracks the run whose script has exited before its processes. Only one script runs at a time."""
+    """Tracks the run whose hook has exited before its processes. Only one hook runs at a time."""
 
     has_processes = False
-    """Whether a script has exited with 0, and processes that it started are still running."""
+    """Whether a hook has exited with 0, and processes that it started are still running."""
     warning = ""
-    """For ``zraft status``; empty unless a script should not have left those processes."""
+    """For ``zraft status``; empty unless a hook should not have left those processes."""
     lost_run = 0
     """The newest `leader` run whose daemon is gone: it has crashed, or has exited after the hook's timeout.
 
@@ -34,7 +34,7 @@ class Leftovers:
     """How the daemon of `lost_run` has crashed, such as ``exit code 3``; empty if it has not."""
 
     def reported(self, event: str, program: Program, report: RunReport | HolderReport) -> None:
-        """Handle a report about a run of the script of `event`, from the guard or from the holder of floating IPs."""
+        """Handle a report about a run of the hook of `event`, from the guard or from the holder of floating IPs."""
         match report:
             case Exited() if report.left and report.exit.has_code_0:
                 self.has_processes = True
@@ -69,6 +69,7 @@ def processes_text(pids: Sequence[int], programs: Sequence[str] = ()) -> str:
 
 
 def _warning(event: str, program: Program, processes: str) -> str:
+    """Return the warning about the processes that a hook has left; "" for a leader hook that may start a daemon."""
     if event == "leader" and program.mode is not Mode.SERVICE:
         return ""
     if event in CLEANERS:

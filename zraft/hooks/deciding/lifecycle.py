@@ -1,4 +1,4 @@
-"""The states of the `leader` script on one node, and their one function of transitions. No I/O.
+"""The states of the leader hook on one node, and the transitions between them. No I/O.
 
 The main transitions are::
 
@@ -9,7 +9,7 @@ The main transitions are::
               |      RESTARTING <---+      |
               +--------- BACKOFF <---------+
 
-`restart_policy` decides what an exit of the script asks for.
+`restart_policy` decides what an exit of the hook asks for.
 `HookScheduler` gives the guard its orders on entering a state. `guarantee` explains why no two nodes serve at once.
 """
 
@@ -22,22 +22,22 @@ from zraft.raft.types import Index, NodeId, Role, Term
 
 
 class State(Enum):
-    """What the `leader` script does on a node."""
+    """What the leader hook does on a node."""
 
     NEW = auto()
     """The node has just started."""
     STANDBY = auto()
-    """The `follower` script was ordered. As leader, the node may acquire the script lease."""
+    """The follower hook was ordered. As leader, the node may acquire the script lease."""
     SERVING = auto()
-    """The `leader` script was ordered under the script lease: it runs, or has done its work."""
+    """The leader hook was ordered under the script lease: it runs, or has done its work."""
     FINISHING = auto()
     """The job has got its stop signal for a planned stop. The node keeps leading, and renews the lease."""
     RESTARTING = auto()
     """The job has finished, or has exited with 0. It starts again under the same lease if the node may start it."""
     RETRYING = auto()
-    """The script has failed. The node keeps the lease, and runs the script again after the backoff."""
+    """The hook has failed. The node keeps the lease, and runs the hook again after the backoff."""
     FAILED = auto()
-    """The script has failed, and another node should lead. If none does, it runs again after the backoff."""
+    """The hook has failed, and another node should lead. If none does, it runs again after the backoff."""
     BACKOFF = auto()
     """Like ``STANDBY``, but the node declines to lead until the backoff has passed."""
     STOPPED = auto()
@@ -50,14 +50,14 @@ HOLDING = (*IN_SERVICE, State.RETRYING, State.FAILED)
 
 
 def role_in(state: State) -> str | None:
-    """Return the role that scripts are told in a state; None before the first."""
+    """Return the role that hooks are told in a state; None before the first."""
     if state is State.NEW:
         return None
     return "leader" if state in HOLDING else "follower"
 
 
 class NodeRole(NamedTuple):
-    """Role and term of a node, and what else decides which script is due."""
+    """Role and term of a node, and what else decides which hook is due."""
 
     role: Role | None
     term: Term
@@ -71,17 +71,17 @@ class NodeRole(NamedTuple):
     holds_lease: bool = False
     """This node holds the script lease of `term`: the entry is committed and applied here."""
     paused: bool = False
-    """Scripts are paused: no script is started or ended for a change of role."""
+    """Hooks are paused: no hook is started or ended for a change of role."""
     may_start: bool = True
-    """As leader, this node may start the `leader` script, by the rule of `zraft.wire.fitness`."""
+    """As leader, this node may start the leader hook, by the rule of `zraft.wire.fitness`."""
     is_leader_unproven: bool = False
-    """The leader says that its `leader` script has not served in this term."""
+    """The leader says that its job has not come up in this term."""
     may_restart: bool = True
     """See `Observed.may_restart`."""
 
 
 class Observed(NamedTuple):
-    """The event that recurs: what the node knows of its role now."""
+    """The periodic event: what the node knows of its role now."""
 
     now_ms: float
     led_term: Term = 0
@@ -92,16 +92,16 @@ class Observed(NamedTuple):
     is_paused: bool = False
     is_stopping: bool = False
     may_restart: bool = True
-    """False on a node that is drained or hands over, and on one that may not start the script for its fitness."""
+    """False on a node that is drained or hands over, and on one that may not start the hook for its fitness."""
 
 
 class RunEnded(NamedTuple):
-    """The `leader` script has ended by itself, or has finished."""
+    """The leader hook has ended by itself, or has finished."""
 
     now_ms: float
     outcome: Outcome
     duration_ms: float = 0
-    """With the runs before it that an automatic restart has continued."""
+    """How long the run has lasted, including the earlier runs that it continued by automatic restarts."""
     how: str = ""
     """How it has ended, such as ``exit code 1``."""
 
@@ -111,7 +111,7 @@ class Cleared(NamedTuple):
 
 
 class Restart(NamedTuple):
-    """An operator restarts the script under the same lease."""
+    """An operator restarts the hook under the same lease."""
 
 
 class Finish(NamedTuple):
@@ -126,16 +126,16 @@ Event = Observed | RunEnded | Cleared | Restart | Finish | Stop
 
 
 class Lifecycle:
-    """Decides the next state of the `leader` script."""
+    """Decides the next state of the leader hook."""
 
     def __init__(self, backoff_max_ms: float = OTHER_BACKOFF_MAX_MS) -> None:
         self.state = State.NEW
         self.term: Term = 0
         """The newest term in which the node has served."""
         self.retry_at: float | None = None
-        """When the backoff of the failed script ends; None if there is none."""
+        """When the backoff of the failed hook ends; None if there is none."""
         self.failure = ""
-        """How the script failed last, such as ``exit code 1``."""
+        """How the hook failed last, such as ``exit code 1``."""
         self._wants_transfer = False
         self._backoff = Backoff(backoff_max_ms)
 
@@ -146,7 +146,7 @@ class Lifecycle:
 
     @property
     def lease_term(self) -> Term:
-        """The term whose script runs here, or may run again; 0 if there is none."""
+        """The term whose hook runs here, or may run again; 0 if there is none."""
         return self.term if self.is_holder else 0
 
     @property
@@ -161,7 +161,7 @@ class Lifecycle:
 
     @property
     def is_stopped(self) -> bool:
-        """Whether the node has ordered its last script."""
+        """Whether the node has ordered its last hook."""
         return self.state is State.STOPPED
 
     def advance(self, event: Event) -> bool:
@@ -182,7 +182,7 @@ class Lifecycle:
         return self.state is not before
 
     def would_start(self, seen: Observed) -> bool:
-        """Return whether this event leads to a new run of the script, other than an automatic restart."""
+        """Return whether this event leads to a new run of the hook, other than an automatic restart."""
         if self.state in IN_SERVICE:
             return False
         trial = copy(self)
@@ -192,19 +192,19 @@ class Lifecycle:
         return False
 
     def is_delayed(self, now_ms: float) -> bool:
-        """Return whether the backoff of a failed script lasts."""
+        """Return whether the backoff of a failed hook is still running."""
         return self.retry_at is not None and now_ms < self.retry_at
 
     def is_reluctant(self, now_ms: float) -> bool:
-        """Return whether another node should lead, because the script failed here recently."""
+        """Return whether another node should lead, because the hook failed here recently."""
         return self.is_delayed(now_ms) and self.state is not State.RETRYING
 
     def end_backoff(self) -> None:
-        """Let a failed script run again at once, and its next backoff begin at the first value."""
+        """Let a failed hook run again at once, and its next backoff begin at the first value."""
         self.advance(Cleared())
 
     def take_transfer_request(self) -> bool:
-        """Return whether to transfer leadership because the script has failed; true only once per failure.
+        """Return whether to transfer leadership because the hook has failed; true only once per failure.
 
         `Placement._leave_if_unable` asks this, and carries the transfer out.
         """
@@ -212,7 +212,8 @@ class Lifecycle:
         self._wants_transfer = False
         return wants_transfer
 
-    def _next(self, event: Event) -> State:  # noqa: PLR0911 - a return for each transition
+    def _next(self, event: Event) -> State:  # noqa: PLR0911, PLR0912 - a return for each transition
+        """Return the state that follows an event. The first case that matches applies."""
         match self.state, event:
             case (State.STOPPED, _) | (_, Stop()):
                 return State.STOPPED
@@ -235,7 +236,9 @@ class Lifecycle:
             case _, Observed(is_paused=True):
                 return self.state
             case state, Observed(led_term=term, is_stopping=is_stopping) if state in HOLDING and term != self.term:
-                return State.STOPPED if is_stopping else State.STANDBY if self.retry_at is None else State.BACKOFF
+                if is_stopping:
+                    return State.STOPPED
+                return State.STANDBY if self.retry_at is None else State.BACKOFF
             case State.STANDBY, Observed(led_term=term, has_lease=True, may_start=True) if term > self.term:
                 self.term = term
                 return State.SERVING
@@ -244,6 +247,7 @@ class Lifecycle:
         return self.state
 
     def _after(self, ended: RunEnded) -> State:
+        """Return the state that follows the end of a run, and start the backoff if the run has failed."""
         self._backoff.served(ended.duration_ms)
         if ended.outcome is Outcome.DONE:
             self._backoff.reset()

@@ -1,6 +1,10 @@
 """Gathers what decides whether this node may run the job, and what its health check must know of the hooks. No I/O.
 
 `zraft.wire.fitness` has the rule that judges the resulting `Condition`.
+
+A job has *served* once it has come up: it was ready, or its hook has succeeded. Until then it is *unproven*. The *lease
+holder* is the node that has the script lease, and so the job. A cleanup is *owed* until the follower hook has undone
+the last run of the leader hook.
 """
 
 from typing import Any, TypeVar
@@ -23,7 +27,7 @@ from zraft.wire.jobstop import Cleanup
 from zraft.wire.readiness import Course, Readiness
 
 SERVED_AFTER_MS = 30_000
-"""A `leader` script that fails sooner has never served, so no node is to blame for failing to follow its leader."""
+"""A job that crashes sooner has never served, so a standby is not at fault for failing to follow that leader."""
 Explained = TypeVar("Explained", HookEvent, TransferEvent)
 
 
@@ -31,17 +35,17 @@ class ConditionTracker:
     """Follows the health check, and remembers the faults for which this node has given the job up."""
 
     check_context = CheckContext()
-    """What the health check must know of the other scripts."""
+    """What the health check must know of the other hooks."""
     check = CheckResult(is_unchecked=True)
     """The last known result of the health check."""
     _check_failed_term: Term = 0
-    """See `Condition.check_failed_term`."""
+    """The term in which the health check has failed while this node had the job; 0 if it has not."""
     _check_as_holder = CheckResult()
-    """The last result of the health check under the `leader` script."""
+    """The last result of the health check while this node had the job."""
     _failed_term: Term = 0
-    """See `Condition.failed_term`."""
+    """The term in which this node has given the job up by its own fault; 0 if it has not."""
     _served_term: Term = 0
-    """The newest term in which a `leader` script has served here, and then failed."""
+    """The newest term in which the job has served here, and then failed."""
 
     def __init__(
         self,
@@ -66,7 +70,7 @@ class ConditionTracker:
         self.check_context = self.check_context._replace(**fields)
 
     def condition(self, check: CheckResult, priority: int, *, is_drained: bool) -> Condition:
-        """Return what decides whether this node may run the `leader` script."""
+        """Return what decides whether this node may run the job."""
         retries = self._role_hooks.retries
         is_holder = self._life.is_holder
         has_script = self._settings.has_script
@@ -109,6 +113,7 @@ class ConditionTracker:
 
     @property
     def _is_cleanup_stuck(self) -> bool:
+        """Whether a cleanup is due, and either keeps failing or cannot run now."""
         if self._life.is_holder:  # A retry could stop the new service, so there is none.
             return bool(self._cleanups.due)
         return bool(self._cleanups.due) and self._role_hooks.retries["follower"].count > 1
@@ -119,15 +124,16 @@ class ConditionTracker:
         return self._cleanup() is Cleanup.DONE and not self._runs.is_cleaning
 
     def _cleanup(self) -> Cleanup:
+        """Return whether the cleanup after this node's last job is pending, has failed, or is done."""
         awaits_first_run = self._life.state is State.NEW and self._settings.has_power_off
         if self._life.is_holder or self._runs.has_any("leader") or awaits_first_run:
             return Cleanup.OWED
-        if not self._cleanups.is_owed:  # After a power loss, a holder may not know that it owes one.
+        if not self._cleanups.is_owed:  # After a power loss, the node may not know that a cleanup is pending.
             return Cleanup.FAILED if self._role_hooks.cleanup_failure else Cleanup.DONE
         return Cleanup.FAILED if self._role_hooks.cleanup_failure and not self._runs.is_cleaning else Cleanup.OWED
 
     def check_changed(self, check: CheckResult) -> None:
-        """Follow the health check. When it recovers, repeat failed role scripts at once: their service may be up."""
+        """Follow the health check. When it recovers, repeat failed role hooks at once: their service may be up."""
         before = self.check
         self.check = check
         self._leader_hook.passed_after_loss = check.passed_after_loss
@@ -148,20 +154,27 @@ class ConditionTracker:
                 self._life.end_backoff()
 
     def with_failed_check(self, event: Explained, term: Term) -> Explained:
-        """Return an event with how the check has failed under the script of `term`, if it has."""
+        """Return the event with the health check's failure added, if the check has failed beside the job of `term`."""
         check = self._check_as_holder
         if term != self._check_failed_term or not check.failure:
             return event
         return replace(event, check_failure=check.failure, check_output=check.output)
 
     def state_changed(self, before: State, now_ms: float) -> None:
-        """Put this node on probation if it has given the script up by its own fault; give a slow start more time."""
+        """Handle a transition of the lifecycle from the state `before`.
+
+        A node that has given the job up by its own fault is put on probation. If the job was ended because its check
+        never passed, its next start gets more time.
+        """
         if self._life.state is State.SERVING:
             if before in HOLDING and not self.is_unproven(self._life.term):
                 self._served_term = self._life.term
             self.probation.serves()
         elif before in HOLDING:
-            fault = "script" if before in (State.RETRYING, State.FAILED) else "check" if self.check.failure else ""
+            if before in (State.RETRYING, State.FAILED):
+                fault = "script"
+            else:
+                fault = "check" if self.check.failure else ""
             self._failed_term = self._life.term if fault else 0
             run = self._leader_hook.last.course if self._leader_hook.last.course.term == self._life.term else Course()
             self.probation.served(run.ready_until_ms or 0, fault)
@@ -171,7 +184,7 @@ class ConditionTracker:
                 self.tell_check(too_short_ms=0)
 
     def is_unproven(self, term: Term) -> bool:
-        """Return whether this node, as the leader of `term`, has a script of the user that has not served so far."""
+        """Return whether this node, as the leader of `term`, has a job that has not served so far."""
         run = self._leader_hook.last.course
         has_crashed_early = self._leader_hook.last.has_crashed and run.lasted_ms < SERVED_AFTER_MS
         has_served = run.has_succeeded or (run.ready_until_ms is not None and not has_crashed_early)

@@ -1,4 +1,8 @@
-"""Numbers the runs of scripts, and remembers each until the guard has reported its end. No I/O."""
+"""Numbers the runs of hooks, and remembers each until the guard has reported its end. No I/O.
+
+The node sends the guard an *order* for each run, and the guard's reports carry the run's number, `seq`. A *cleanup* is
+the run of the follower hook, or of the stop hook, that undoes a run of the leader hook.
+"""
 
 from typing import NamedTuple
 
@@ -37,19 +41,23 @@ class OrderedRuns:
         """The newest failed `follower` run. The guard of a stopping node repeats it under the same number."""
 
     def has_any(self, *events: str) -> bool:
-        """Return whether the script of one of these events runs here, or waits to run."""
+        """Return whether the hook of one of these events runs here, or waits to run."""
         return any(run.event in events for run in self.active.values())
 
     @property
     def is_cleaning(self) -> bool:
-        """Whether a cleanup script runs here, or waits to run."""
+        """Whether a cleanup hook runs here, or waits to run."""
         return self.has_any(*CLEANERS)
 
     def order(
         self, settings: HookSettings, event: str, context: RunContext, owed_links: str, follows: int | None = None
     ) -> RunOrder:
-        """Return the order for a new run. A cleanup `follows` a `leader` run, and gets the `owed_links` of that."""
-        if event in CLEANERS and context.leader == settings.node:  # It no longer leads when this script runs.
+        """Return the order for a new run, and remember the run.
+
+        For a cleanup, `follows` is the number of the run that it undoes, and `owed_links` is that run's snapshot of
+        symbolic links (`zraft.system.links`).
+        """
+        if event in CLEANERS and context.leader == settings.node:  # It no longer leads when this hook runs.
             context = replace(context, leader=None, leader_before=context.leader)
         seq = self.next_seq
         self.next_seq += 1
@@ -66,7 +74,7 @@ class OrderedRuns:
         return order
 
     def kill(self, *events: str) -> list[ScriptOrder]:
-        """Return the orders that kill the scripts of these events without a grace period."""
+        """Return the orders that kill the hooks of these events without a grace period."""
         return [
             {"kind": "finish", "seq": seq, "grace_ms": 0} for seq, run in self.active.items() if run.event in events
         ]

@@ -1,4 +1,8 @@
-"""Says which cleanups this node still owes. `debts` keeps the list, also across restarts of the node. No I/O."""
+"""Answers questions about this node's pending cleanups. No I/O.
+
+A cleanup is the run of the follower hook, or of the stop hook, that undoes a run of the leader hook. Until it has
+succeeded, it is *owed*, and is called a `Debt`. `debts` keeps the list, also across restarts of the node.
+"""
 
 from msgspec.structs import replace
 
@@ -15,33 +19,33 @@ class Cleanups:
     """The runs of the leader hook that no cleanup has undone."""
 
     lost_service = ""
-    """A warning if the node has started with a debt that its changed scripts cannot settle."""
+    """A warning if a cleanup was pending at the node's start, but the hooks have changed so that none can do it."""
 
     def __init__(self, settings: HookSettings, life: Lifecycle) -> None:
         self._settings = settings
         self._life = life
         self.debts = Debts(new_debt(settings), settings.debts, ignores_failures=not settings.retries("follower"))
         self.has_hook = "follower" in cleaners_of(settings)
-        """Whether there is a `follower` script that does more than the bundled one, or than removing floating IPs."""
+        """Whether there is a follower hook that does more than the bundled one, or than removing floating IPs."""
 
     @property
     def due(self) -> list[Debt]:
-        """The debts apart from that of the run in effect."""
+        """The pending cleanups, without that of the job's current run."""
         return self.debts.owed[:-1] if self._life.is_holder else self.debts.owed
 
     @property
     def is_owed(self) -> bool:
-        """See `Condition.owes_cleanup`."""
+        """Whether a cleanup is due that matters: its run has left a service, or the user has a follower hook."""
         return any(each.is_lasting or self.has_hook for each in self.due)
 
     @property
     def lacks_hook(self) -> bool:
-        """See `Condition.lacks_cleanup`."""
+        """Whether the leader hook starts a service that outlasts it, and no follower hook of the user stops that."""
         return not self.has_hook and any(each.is_lasting for each in (self.debts.new, *self.debts.owed))
 
     @property
     def to_repair(self) -> str:
-        """See `Condition.to_repair`."""
+        """The file or directory of the newest due cleanup that has failed; empty if none has."""
         failed = [each for each in self.due if each.has_failed]
         return place_to_repair(self._settings, failed[-1].links) if failed else ""
 
@@ -50,7 +54,7 @@ class Cleanups:
         return [place_to_repair(self._settings, each.links) for each in self.debts.owed[:-1]]
 
     def follow(self, event: HookEvent, *, has_leader_hook_succeeded: bool) -> HookEvent:
-        """Bring the debts up to date, and return the event with what it must record of them."""
+        """Update the debts from a `hook` event; return the event with the debts that it must record."""
         self.debts.observe(event)
         lacks_mode = event.event == "leader" and not self._settings.programs["leader"].is_mode_given
         if lacks_mode and has_leader_hook_succeeded:

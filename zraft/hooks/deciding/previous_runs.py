@@ -1,11 +1,15 @@
-"""Finds out what earlier processes of this node have left: interrupted scripts, and proofs that leases have ended.
+"""Finds out what earlier processes of this node have left: interrupted hooks, and proofs that leases have ended.
 
 Sources are the recorded `hook` events and the files that a guard writes without its node. Times are not compared,
 because clocks are set back, and because a guard may outlive its node and still write while the next process runs.
 Processes follow one another and number their runs, so process and number give the order.
 
 A record that cannot be decoded is never skipped, since it may be the only trace of a service that is still up. It
-counts as a run of the `leader` script, so a cleanup is pending unless a later record settles it.
+counts as a run of the leader hook, so a cleanup is pending unless a later record settles it.
+
+A guard whose node has died is an *orphan*, and its reports are *late*. A *debt* is a pending cleanup (`debts`). A
+`Notice` has the secret which proves that a script lease has ended. `life` and `boot_id` both identify one process of
+the node.
 """
 
 import json
@@ -34,7 +38,7 @@ from zraft.wire.scriptlease import Notice
 ORPHAN = "hooks.orphan"
 """The file for a guard's reports after its node has died: one JSON object per line, with all facts about the run."""
 LOCK = "hooks.lock"
-"""The file that is locked while any process of a script may be left."""
+"""The file that is locked while any process of a hook may be left."""
 _NEVER_RAN = (HookState.SKIPPED, HookState.FAILED)
 _UNREADABLE = HookEvent(hook="", seq=0, event="leader", term=0, state=HookState.ENDED)
 """Stands for a record that cannot be decoded. Unlike a start, it replaces no pending cleanup that is known."""
@@ -91,10 +95,10 @@ class LateReport(NamedTuple):
 
 
 class PreviousRuns(NamedTuple):
-    """The interrupted scripts and ended script leases that earlier processes of this node have left."""
+    """The interrupted hooks and ended script leases that earlier processes of this node have left."""
 
     interrupted: bool
-    """A `leader` script has run, and no cleanup script has ended after it."""
+    """A leader hook has run, and no cleanup hook has ended after it."""
     alone: list[HookEvent]
     """The `hook` events that the guard recorded after its node had died, without the output."""
     released: Notice | None
@@ -102,7 +106,7 @@ class PreviousRuns(NamedTuple):
     unbounded: Notice | None
     """Proof of release for the last lease without a deadline; valid once a cleanup has ended in this process."""
     debts: tuple[Debt, ...] = ()
-    """The runs of the `leader` script that no cleanup has undone."""
+    """The runs of the leader hook that no cleanup has undone."""
     late: tuple[LateReport, ...] = ()
     """All that the guard recorded after its node had died, for people."""
     recorded: tuple[HookEvent, ...] = ()
@@ -122,10 +126,10 @@ NO_RUNS = PreviousRuns(False, [], None, None)
 
 
 def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanup: bool = True) -> PreviousRuns:
-    """Read what became of the scripts of earlier node processes, and delete the reports of an orphaned guard.
+    """Read what became of the hooks of earlier node processes, and delete the reports of an orphaned guard.
 
-    `has_cleanup` says whether a cleanup script runs when the node starts. If not, a lease has ended once no process of
-    its script is left.
+    `has_cleanup` says whether a cleanup hook runs when the node starts. If not, a lease has ended once no process of
+    its hook is left.
 
     Raises
     ------
@@ -133,9 +137,9 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
         A file of the guard cannot be read or removed.
     """
     late = take_orphan_reports(directory)
-    alone = _without_output(late)
-    own = _decoded(recorded)
-    runs = _in_order(own, alone)
+    by_guard = _without_output(late)
+    by_node = _decoded(recorded)
+    runs = _in_order(by_node, by_guard)
     released, unbounded = (_notice(_read(directory / name)) for name in (RELEASED, UNBOUNDED))
     if unbounded is not None and released is not None and released.term >= unbounded.term:
         unbounded = None  # It would replace the newer proof.
@@ -144,12 +148,12 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
         unbounded = None
     return PreviousRuns(
         interrupted=_is_interrupted(runs),
-        alone=[event for event in alone if event is not _UNREADABLE],
+        alone=[event for event in by_guard if event is not _UNREADABLE],
         released=released,
         unbounded=unbounded,
         debts=_debts(runs),
         late=tuple(report for report in late if report.is_readable),
-        recorded=tuple(run.event for run in own if run.event is not _UNREADABLE),
+        recorded=tuple(run.event for run in by_node if run.event is not _UNREADABLE),
         unreadable=sum(run.event is _UNREADABLE for run in runs),
     )
 
@@ -161,6 +165,7 @@ def read_debts(recorded: Iterable[Event], directory: Path) -> tuple[Debt, ...]:
 
 
 def _decoded(recorded: Iterable[Event]) -> list[_Run]:
+    """Return the `hook` events among the recorded events."""
     runs = []
     for event in recorded:
         if event.kind == "hook":
@@ -234,18 +239,20 @@ def _is_idle(directory: Path) -> bool:
 
 
 def _is_interrupted(runs: list[_Run]) -> bool:
+    """Return whether no cleanup has ended after the last run of the leader hook."""
     boot_order = _boot_order(runs)
-    led = cleaned = (-1, 0)
+    last_leader_run = last_cleanup = (-1, 0)
     for boot_id, run in runs:
         place = boot_order[boot_id], run.seq
         if run.event == "leader" and run.state not in _NEVER_RAN:
-            led = max(led, place)
+            last_leader_run = max(last_leader_run, place)
         elif run.event in CLEANERS and run.is_over and run.reason != ExitReason.GUARD_DIED:
-            cleaned = max(cleaned, place)
-    return led > cleaned
+            last_cleanup = max(last_cleanup, place)
+    return last_leader_run > last_cleanup
 
 
 def _debts(runs: list[_Run]) -> tuple[Debt, ...]:
+    """Return the cleanups that are pending after these runs."""
     boot_order = _boot_order(runs)
     debts = Debts(Debt())
     for run in sorted(runs, key=lambda run: boot_order[run.boot_id]):
@@ -254,6 +261,7 @@ def _debts(runs: list[_Run]) -> tuple[Debt, ...]:
 
 
 def _boot_order(runs: list[_Run]) -> dict[str, int]:
+    """Return a number for each process of the node, in the order in which they first appear."""
     return {boot_id: place for place, boot_id in enumerate(dict.fromkeys(run.boot_id for run in runs))}
 
 

@@ -1,7 +1,8 @@
-"""When a node reads each `env_file` again by itself, and when new values come into use. No I/O.
+"""Decides when a node rereads the hooks' `env_file` by itself, and when the new values come into use. No I/O.
 
-A run may have failed for a value that has been corrected since, so the next run waits for a read. Other nodes do not
-read by themselves: their old values are what lets the job come back after a restart with a bad one.
+A run may have failed because of a value that has been corrected since, so the next run on that node waits until the
+files are read again. Nodes without a failed run do not reread by themselves: if the job was restarted with a bad value,
+their old values let it come back.
 """
 
 from collections.abc import Callable
@@ -9,22 +10,28 @@ from enum import Enum, auto
 
 
 class _Read(Enum):
+    """How far the rereading of the files has come."""
+
     NONE = auto()
     BEGUN = auto()
     ENDED = auto()
 
 
 class Rereading:
-    """Holds a run back until the files are read, and new values until no run needs the old ones."""
+    """Delays a run until the files are read, and delays new values until no run needs the old ones."""
 
     def __init__(self) -> None:
         self.begin: Callable[[], None] | None = None
-        """Begins a read, after which `ended` must be called within a time limit; None if there is no file."""
+        """Starts to read the files; None if there are none. `ended` must then be called within a time limit."""
         self._read = _Read.NONE
         self._use: Callable[[], None] | None = None
+        """The function that brings the newest values into use; None if no new values are waiting."""
 
     def holds_back(self, *, is_needed: bool) -> bool:
-        """Return whether a start must wait for a read, and begin that. A read serves only the start that is due now."""
+        """Return whether a start must wait for the files to be read, and begin to read them if so.
+
+        `is_needed` says that a start after a failure is due. A finished read counts only for the next call.
+        """
         if self._read is _Read.ENDED:
             self._read = _Read.NONE
             return False
@@ -44,7 +51,7 @@ class Rereading:
         self._use = use
 
     def use_newest(self) -> None:
-        """Bring the values into use that have been kept, if there are any."""
+        """Call the function that `keep` has stored, if there is one."""
         if (use := self._use) is not None:
             self._use = None
             use()

@@ -1,9 +1,9 @@
-"""What follows when the `leader` script exits by itself. No I/O.
+"""What follows when the leader hook exits by itself. No I/O.
 
 The first row that applies counts. The manual has the same table, in ``script-reference.md``.
 
 =====================================================================  =============================================
-the script                                                             then
+the hook                                                               then
 =====================================================================  =============================================
 is no service, and exits with 0                                        it has done its work
 is a service, exits with 0 after 1 s or more, and has ``on_success:    it starts again at once, on the same node
@@ -32,25 +32,26 @@ DAEMON_WITHIN_MS = 5_000
 """The time in which a program such as plain nginx puts itself into the background."""
 BACKOFF_FIRST_MS = 1_000
 SERVICE_BACKOFF_MAX_MS = 10_000
+"""The default of ``hooks.backoff_max_ms`` for a service."""
 OTHER_BACKOFF_MAX_MS = 300_000
-"""The defaults of ``hooks.backoff_max_ms``."""
+"""Its default in the other modes."""
 STEADY_AFTER_MS = 300_000
 """After a run of this length, the backoff begins at its first value again."""
 
 
 class OnFailure(StrEnum):
-    """What happens when a `leader` script fails. The scripts of `RETRIED_EVENTS` are repeated unless ignored."""
+    """What happens when a leader hook fails. The hooks of `RETRIED_EVENTS` are repeated unless ignored."""
 
     STEP_DOWN = "step_down"
     """Another node should lead."""
     RETRY = "retry"
-    """The script runs again on this node, after a delay."""
+    """The hook runs again on this node, after a delay."""
     IGNORE = "ignore"
-    """The node stays leader, and does not run the script again."""
+    """The node stays leader, and does not run the hook again."""
 
 
 class Outcome(Enum):
-    """What the end of a `leader` script asks for."""
+    """What the end of a leader hook asks for."""
 
     DONE = auto()
     RESTART = auto()
@@ -60,7 +61,7 @@ class Outcome(Enum):
 
 
 class RestartPolicy(NamedTuple):
-    """The settings of a `leader` script that decide what follows its exit."""
+    """The settings of a leader hook that decide what follows its exit."""
 
     mode: Mode = Mode.ANY
     on_failure: OnFailure = OnFailure.STEP_DOWN
@@ -75,7 +76,7 @@ class RestartPolicy(NamedTuple):
 
     @property
     def backoff_max_ms(self) -> int:
-        """The longest wait before this node runs a failed script again."""
+        """The longest wait before this node runs a failed hook again."""
         default_ms = SERVICE_BACKOFF_MAX_MS if self.mode is Mode.SERVICE else OTHER_BACKOFF_MAX_MS
         return self.configured_backoff_max_ms or default_ms
 
@@ -108,7 +109,7 @@ class RestartPolicy(NamedTuple):
 
 
 class Backoff:
-    """The waits of one node after failures of its `leader` script. They double, up to `max_ms`."""
+    """The waits of one node after failures of its leader hook. They double, up to `max_ms`."""
 
     def __init__(self, max_ms: float) -> None:
         self._max_ms = max_ms
@@ -119,7 +120,7 @@ class Backoff:
         self._next_ms = BACKOFF_FIRST_MS
 
     def served(self, lasted_ms: float) -> None:
-        """Take into account how long a run has lasted, with the runs that it has continued."""
+        """Reset the backoff if a run, with its automatic restarts, has lasted long enough to count as steady."""
         if lasted_ms > STEADY_AFTER_MS:
             self.reset()
 

@@ -1,4 +1,4 @@
-"""Decides when the hooks beside the leader hook run without a change of role, and judges their ends. No I/O.
+"""Schedules the runs that no change of role causes, which are retries and notifications, and judges them. No I/O.
 
 A failed `follower` or `leader_changed` hook is repeated. `candidate` and `leader_changed` only notify, so they wait
 until no other hook runs.
@@ -23,7 +23,7 @@ from zraft.wire.script_exit import Result, ScriptExit
 
 
 class RoleHooks:
-    """Knows the leaders that hooks are told of, and which retry or notification is due."""
+    """Remembers the current and the previous leader for the hooks, and knows which retry or notification is due."""
 
     def __init__(self, settings: HookSettings, life: Lifecycle, runs: OrderedRuns, cleanups: Cleanups) -> None:
         self._settings = settings
@@ -49,7 +49,7 @@ class RoleHooks:
         """The last line that this failed hook printed."""
 
     def context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
-        """Return what a hook is told. By default, its `role` is that of the lifecycle."""
+        """Return the context for a run of a hook. `previous` is the last role; `role` is by default the lifecycle's."""
         before = self._leader_before if now.leader else self.leader
         new_role = role or role_in(self._life.state) or "follower"
         return RunContext(new_role, previous, now.term, now.reason, now.leader, before, now.commit_index)
@@ -79,12 +79,12 @@ class RoleHooks:
         self.following = Following()
 
     def forget_cleanup_failure(self) -> None:
-        """Forget a failed `follower` hook, since the leader hook uses again what that has not undone."""
+        """Forget a failed follower hook, since the new run of the leader hook takes over the service that it left."""
         self.cleanup_failure = ""
         self.cleanup_output = ""
 
     def take_due(self, now: NodeRole, now_ms: float) -> tuple[str, RunContext] | None:
-        """Return the notification or the retry to order now, if one is due and holds up no other hook."""
+        """Return the event and context of the notification or retry that is due; None while any hook is running."""
         if self._runs.active:
             return None
         for event in self.notifications:
@@ -132,7 +132,7 @@ class RoleHooks:
         if self._settings.retries(run.event):
             self.retries[run.event].finished(failure, now_ms)
         if run.event == "follower" and not failure and self._cleanups.has_hook and self._cleanups.due:
-            self.retries["follower"].due_at = now_ms  # An earlier release is next.
+            self.retries["follower"].due_at = now_ms  # The cleanup of an earlier release is still pending.
         return not failure and not self._settings.programs[run.event].is_bundled
 
     def follow_again(self, recovery: Recovery) -> None:

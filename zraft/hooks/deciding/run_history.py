@@ -1,7 +1,9 @@
-"""What one node knows of the runs of the leader script on all nodes: crashes, and the length of an outage. No I/O.
+"""What one node knows of the runs of the job on all nodes: crashes, and the length of an outage. No I/O.
 
 Each node passes the newest `RunSummary` on. So neither a handover nor the restart of a node hides a crash loop, or
 gives an outage the time of an ordinary start again.
+
+The `version` of a summary is a pair: the term of its run, and a counter that rises with each change.
 """
 
 from math import inf
@@ -14,18 +16,19 @@ class RunHistory:
     """Merges the runs of `node` with the summaries of other nodes."""
 
     newest = _before = RunSummary()
-    """The newest summary, and the newest one that precedes this node's last run."""
+    """`newest` is the newest summary of all, and `_before` the newest that precedes this node's last run."""
     unready_since = inf
     """Since when the cluster has had leaders, but no ready run."""
     _run = Course()
+    """This node's last run."""
 
     def __init__(self, node: NodeId, *, has_script: bool) -> None:
         self._node = node
         self._has_script = has_script
 
     def heard(self, summary: RunSummary) -> bool:
-        """Take in the summary of another node; return whether it is news."""
-        if summary.node == self._node and not self._has_script:  # The user has removed the script since.
+        """Merge the summary that another node has sent; return whether it was new to this node."""
+        if summary.node == self._node and not self._has_script:  # The user has removed the job since.
             summary = RunSummary((summary.version[0], summary.version[1] + 1))
         if summary.version > self.newest.version:
             self.newest = summary
@@ -41,14 +44,15 @@ class RunHistory:
             return
         if run.seq != self._run.seq:
             self._before = self.newest
-        self._run, number = run, self.newest.version[1]
+        self._run = run
+        counter = self.newest.version[1]
         is_ready = run.readiness is Readiness.READY and not has_lost_processes
         facts = self._node, is_ready, self._before.crashes.after(run), has_cleanup
-        if RunSummary((run.term, number), *facts) != self.newest:
-            self.newest = RunSummary((run.term, number + 1), *facts)
+        if RunSummary((run.term, counter), *facts) != self.newest:
+            self.newest = RunSummary((run.term, counter + 1), *facts)
 
     def observe(self, term: Term, now_ms: float, *, has_leader: bool, is_paused: bool) -> None:
-        """Follow the outage. In a pause, the run of an earlier term goes on."""
+        """Update `unready_since`. While hooks are paused, the run of an earlier term still counts."""
         if self.newest.is_ready and (is_paused or self.newest.version[0] == term):
             self.unready_since = inf
         elif has_leader:

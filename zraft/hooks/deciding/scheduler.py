@@ -39,13 +39,13 @@ from zraft.wire.scriptlease import ScriptRun, StopCause
 
 
 class HookScheduler:
-    """Decides which hook runs when. Callers put their other questions to its parts."""
+    """Decides which hook runs when. Its parts are public attributes, which callers query directly."""
 
     def __init__(self, settings: HookSettings) -> None:
         self.settings = settings
         """The variables of the hooks can change, so the parts get these settings with each order."""
         self.is_stopping = False
-        """Whether the node is stepping down to shut down. The `stop` script then runs when its leadership ends."""
+        """Whether the node is stepping down to shut down. The stop hook then runs when its leadership ends."""
         self.life = Lifecycle(settings.restart_policy.backoff_max_ms)
         self.runs = OrderedRuns()
         self.cleanups = Cleanups(settings, self.life)
@@ -87,19 +87,20 @@ class HookScheduler:
 
     @property
     def deadline(self) -> float:
-        """When the backoff of a failed script ends, so that `observe` must be called; otherwise infinite."""
+        """When the backoff of a failed hook ends, so that `observe` must be called; otherwise infinite."""
         leader_retry_at = math.inf if self.life.retry_at is None else self.life.retry_at
         return math.inf if self.life.is_stopped else min(leader_retry_at, self.role_hooks.retry_at)
 
     def wants_lease(self, now: NodeRole, now_ms: float) -> bool:
         """Return whether this node should acquire the script lease as soon as it is free.
 
-        Not while its own last script is left, as after a pause: a new lease would hide it from the next leader.
+        It must not while its own last hook or cleanup is still running, as after a pause. A new lease would hide that
+        run from the next leader.
         """
-        is_left = self.life.is_holder or self.runs.is_cleaning or self.runs.has_any("leader")
+        has_unfinished_run = self.life.is_holder or self.runs.is_cleaning or self.runs.has_any("leader")
         leads = now.role == Role.LEADER and now.established and not now.paused and not self.life.is_stopped
-        able = "leader" in self.settings.programs and not is_left and not self.life.is_delayed(now_ms)
-        return leads and able and now.may_start and now.term > self.life.term
+        can_start = "leader" in self.settings.programs and not has_unfinished_run and not self.life.is_delayed(now_ms)
+        return leads and can_start and now.may_start and now.term > self.life.term
 
     def power_off(self, target: NodeId, now: NodeRole) -> RunOrder:
         """Return the order for the hook that turns off the host of `target`, before this node requests the lease."""
@@ -149,6 +150,7 @@ class HookScheduler:
         return []
 
     def _orders_for_role(self, role: str, previous: str | None, now: NodeRole) -> list[ScriptOrder]:
+        """Return the orders for becoming ``leader`` or ``follower``."""
         leads_without_hook = role == "leader" and role not in self.settings.programs
         self.node_condition.tell_check(is_restarting=False, leader_run=now.term if leads_without_hook else 0)
         if role == "leader":
@@ -240,7 +242,7 @@ class HookScheduler:
     # -- an operator steps in ------------------------------------------------------------------------------------------
 
     def restart(self, now: NodeRole) -> list[ScriptOrder]:
-        """Return the order that replaces the `leader` script by a new run, if this node leads and has that script.
+        """Return the order that replaces the leader hook by a new run, if this node leads and has that hook.
 
         The order has the same lease, as a retry has. The order ``end`` would release the lease.
         """
@@ -253,7 +255,7 @@ class HookScheduler:
         return [self._run("leader", "leader", now._replace(reason="restart"))]
 
     def change_variables(self, use: Callable[[], None]) -> None:
-        """Call `use`, which gives the scripts new variables, once no run needs the old ones for check and cleanup."""
+        """Call `use`, which gives the hooks new variables, once no check or cleanup needs the old ones."""
         self.rereading.keep(use)
         if not (self.life.is_holder and self.settings.has_script):
             self.rereading.use_newest()
@@ -280,7 +282,7 @@ class HookScheduler:
         return [{"kind": "finish", "seq": self.stop_progress.seq, "grace_ms": grace_ms}]
 
     def cut_stop_short(self, now_ms: float) -> list[ScriptOrder]:
-        """Return the order that leaves a finishing job only the short grace period, unless it has no more left."""
+        """Return the order that leaves a finishing job only the ordinary grace period, unless less is left."""
         if not self.stop_progress.shorten(now_ms + self.settings.grace_ms):
             return []
         return [{"kind": "finish", "seq": self.stop_progress.seq, "grace_ms": None}]
@@ -303,7 +305,7 @@ class HookScheduler:
     # -- the status ----------------------------------------------------------------------------------------------------
 
     def last_run(self, now_ms: float) -> ScriptRun | None:
-        """Return the newest run of the `leader` script at this node, for people; None if there was none."""
+        """Return the newest run of the leader hook at this node, for people; None if there was none."""
         hook = self.leader_hook
         run = hook.last.view(now_ms, self.life.retry_at, has_lost_processes=hook.has_lost_processes)
         if run is None:

@@ -1,7 +1,9 @@
-"""Tells the user how long the next leader waits for a stop script, if the leader script has no mode. No I/O.
+"""Warns if the leader hook has no mode, but seems to need ``mode: oneshot``. No I/O.
 
-Such a script counts as a start script once it has exited by itself. The guard then withholds its proof until the
-cleanup has ended. But the script lease has no time for a cleanup, so a slow one overlaps with the next leader's script.
+Once such a hook has exited by itself, zraft assumes that it has started a service, which a *cleanup* must stop: a run
+of the follower hook or of the stop hook. The guard then releases the script lease only after that cleanup. But only in
+mode ``oneshot`` does the duration of the lease include time for a cleanup. So without a mode, the lease may expire
+during a slow cleanup, and the next leader starts the job while it is still running here.
 """
 
 from collections.abc import Iterable
@@ -31,27 +33,33 @@ def describe_bound(settings: HookSettings) -> str:
 
 
 class StartStopWatch:
-    """Watches a node's `hook` events, to warn if a leader script without a mode needs ``mode: oneshot``."""
+    """Watches a node's `hook` events, to warn if a leader hook without a mode needs ``mode: oneshot``."""
 
     def __init__(self, settings: HookSettings, past: Iterable[HookEvent] = ()) -> None:
         self._settings = settings
         self._applies = settings.lasting is None
+        """Whether the user has a leader hook without a mode, and a cleanup hook."""
         self.advice = ""
-        """Advice on how long the next leader waits for a cleanup; set once the leader script has exited by itself."""
+        """Advice on how long the next leader waits for a cleanup; set once the leader hook has exited by itself."""
         self._is_logged = False
+        """Whether `observe` has returned `advice` for the log already."""
         self._was_interrupted = False
-        """Whether the guard has killed a leader script before it could exit."""
+        """Whether the guard has killed a leader hook before it could exit."""
         self._needs_cleanup = False
+        """Whether the leader hook has exited by itself, and no cleanup has ended since."""
         self._cleanup = "", inf
-        """The event name and the start time of the running cleanup script."""
-        self._slow = ""
-        """The event name of a cleanup script that took longer than the next leader waits."""
-        self._take_over(past)
+        """The event name and the start time of the running cleanup hook."""
+        self._slow_cleanup = ""
+        """The event name of a cleanup hook that took longer than the next leader waits."""
+        self._replay(past)
 
-    def _take_over(self, past: Iterable[HookEvent]) -> None:
-        """Replay earlier processes' `hook` events, as a `stop` script ends with its node. The last cleanup counts."""
+    def _replay(self, past: Iterable[HookEvent]) -> None:
+        """Replay the `hook` events of the node's earlier processes, so that a warning about the last cleanup stays.
+
+        A slow stop hook could not be reported otherwise, since its node exits with it.
+        """
         for event in past:
-            self._slow = "" if self._needs_cleanup else self._slow
+            self._slow_cleanup = "" if self._needs_cleanup else self._slow_cleanup
             self.observe(event, inf, leads=False)
         self._is_logged = False
         self._was_interrupted = False
@@ -68,7 +76,8 @@ class StartStopWatch:
             return _INTERRUPTED
         has_left_processes = leads and state == HookState.OUTPUT and event.duration_ms is not None
         if name == "leader" and (state == HookState.ENDED or has_left_processes):
-            self._needs_cleanup, self.advice = True, describe_bound(self._settings)
+            self._needs_cleanup = True
+            self.advice = describe_bound(self._settings)
             was_logged = self._is_logged
             self._is_logged = True
             return "" if was_logged else self.advice
@@ -78,14 +87,14 @@ class StartStopWatch:
             self._needs_cleanup = False
             self._cleanup = ("", inf)
             if (event.duration_ms or 0) > waits_ms(self._settings):
-                self._slow = name
+                self._slow_cleanup = name
                 return self.warning(now_ms)
         return ""
 
     def warning(self, now_ms: float) -> str:
-        """Return a warning if a cleanup outlasts the next leader's wait or a start script was killed; else ""."""
+        """Return a warning if a cleanup outlasts the next leader's wait, or the leader hook was killed; else ""."""
         name, began_ms = self._cleanup
-        slow = self._slow or (name if name and now_ms - began_ms > waits_ms(self._settings) else "")
+        slow = self._slow_cleanup or (name if name and now_ms - began_ms > waits_ms(self._settings) else "")
         if not slow:
             return _INTERRUPTED if self._was_interrupted else ""
         return (

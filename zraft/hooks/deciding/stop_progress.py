@@ -1,4 +1,8 @@
-"""The progress and the result of a planned stop. `zraft.replica.job.planned_stop` decides on one. No I/O."""
+"""The progress and the result of a planned stop. `zraft.replica.job.planned_stop` decides on one. No I/O.
+
+In a planned stop, such as a restart or a drain, the job gets its stop signal and may *finish* its work within the stop
+grace. The node keeps the script lease meanwhile.
+"""
 
 from msgspec.structs import replace
 
@@ -19,17 +23,18 @@ class StopProgress:
         """Record that the run of this number gets its stop signal."""
         self.seq = seq
         self.cause = cause
-        self._plan = cause
-        """The same as `cause`, unless that has become a restart because this plan was called off."""
+        self._planned_cause = cause
+        """The same as `cause`, unless the stop was called off. `cause` is then a restart, and this is the old cause."""
         self._signalled_at = now_ms
         self._killed_at = now_ms + grace_ms
+        """When SIGKILL is due."""
         self.result: StopResult | None = None
 
     def change_cause(self, cause: StopCause) -> None:
         """Record why the job is finishing now."""
         self.cause = cause
         if cause is not StopCause.RESTART:
-            self._plan = cause
+            self._planned_cause = cause
 
     def shorten(self, killed_at: float) -> bool:
         """Move SIGKILL forward for a job that is finishing; return whether that is earlier than before."""
@@ -51,8 +56,8 @@ class StopProgress:
             return event
         return replace(
             event,
-            planned_stop=self._plan.value,
-            called_off=self._plan is not self.cause,
+            planned_stop=self._planned_cause.value,
+            called_off=self._planned_cause is not self.cause,
             cut_short=event.reason not in (ExitReason.FINISH, ExitReason.EXIT),
         )
 

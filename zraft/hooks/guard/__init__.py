@@ -1,4 +1,4 @@
-"""The programs that run the scripts of a node: the guard, and one keeper per script.
+"""The programs that run the hooks of a node: the guard, and one keeper per hook.
 
 Both must start fast, and must work after the node has died. So this package loads nothing but the standard library and
 `zraft.system`. The one exception is `notices`, which needs ZeroMQ: the guard loads it later, once it knows the peers of
@@ -11,9 +11,9 @@ Read in this order:
 3. `run_queue`: which run is next, without I/O. The simulator runs it too.
 4. `script_lease`: deadlines and secrets of script leases, and the cleanup after them.
 5. `executor` carries out the actions of that queue; `keeper_process` is its handle of a keeper.
-6. `keeper` and `run`: the program of a keeper, and the script that it runs. `output` limits what that prints.
-7. `spawn` and `children`: how processes are started and heard. `zraft.system.process_tree` ends them.
+6. `keeper` and `run`: the program of a keeper, and the hook that it runs. `output` limits what that prints.
+7. `spawn` and `children`: how processes are started and watched. `zraft.system.process_tree` ends them.
 8. `reports`, `lock` and `notices`: reports to the node, the lock between two guards, and notices to the peers.
-   `held_lines` keeps the output of scripts whose node has died.
+   `held_lines` keeps the output of hooks whose node has died.
 9. `command`: the program that guards a ``-- CMD`` of the command line.
 """

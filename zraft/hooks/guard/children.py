@@ -1,4 +1,4 @@
-"""The pipes and signals through which guard and keeper hear of their parents and their children."""
+"""Sets up the pipes and signals by which a guard or a keeper communicates with its parent, and watches its children."""
 
 import os
 import select
@@ -27,12 +27,12 @@ def claim_pipes(*kept: int) -> tuple[int, int]:
 def ignore_signals() -> None:
     """Ignore the signals that people and tools send: guard and keeper stop only on an order, or when their pipe closes.
 
-    The handlers do nothing. SIG_IGN would be inherited by scripts.
+    The handlers do nothing. SIG_IGN would be inherited by hooks.
     """
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
-    rare = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM, signal.SIGXCPU, *OWN_SIGNALS)
-    fatal = [number for number in rare if signal.getsignal(number) is not signal.SIG_IGN]
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD, *fatal):
+    others = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM, signal.SIGXCPU, *OWN_SIGNALS)
+    not_ignored = [number for number in others if signal.getsignal(number) is not signal.SIG_IGN]
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD, *not_ignored):
         signal.signal(number, lambda number, frame: None)
 
 

@@ -8,7 +8,8 @@ it.
 Where descendants cannot be found, or the runner cannot tell which signals come from the terminal, the command leads a
 process group instead, and takes the terminal. It then reports ``group PID`` in a line before it begins.
 
-Orders, a line each. The first three may come before ``begin``, and the last three after it:
+The *runner* is the process that has started this guard. It sends orders, one in each line.
+The first three may come before ``begin``, and the last three after it:
 
 ================  ============================================================================
 ``variable HEX``  add NAME=VALUE to the environment of the command
@@ -62,7 +63,7 @@ NICE = -10
 READY = "\nready\n"
 WAITING = "waiting\n"
 _READ_BYTES = 1 << 16
-_OF_TERMINALS = (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
+_TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
 """Signals that a terminal sends to a whole process group."""
 _ALL_SIGNALS = signal.valid_signals()
 
@@ -90,24 +91,25 @@ class CommandGuard:
         self._forget_run()
 
     def _forget_run(self) -> None:
+        """Reset all state that belongs to one run."""
         self._environment = inherited_environment()
         self._input: memoryview | None = None
         """What is still to be written to the command; None if it has the standard input of the guard."""
         self._blocked: list[int] = []
-        self._words: list[str] = []
+        self._flags: list[str] = []
         """The flags of the ``begin`` order: ``group``, ``spare``, ``wait`` or ``again``."""
         self._until_ms = 0.0
         """The deadline by which all processes of the command must be gone."""
-        self._failure = self._feed = -1
-        """The pipe for the command's exec error, and the pipe to its standard input."""
+        self._exec_error_pipe = self._stdin_pipe = -1
+        """The pipe for the command's exec error, and the pipe to its standard input; -1 for none."""
         self._has_own_group = family.knows_only_groups()
         self._result = ""
         """How the command itself has ended."""
         self._is_waiting = False
         """Whether the command has succeeded, and its background processes go on."""
-        self._why = ""
+        self._end_reason = ""
         """Why the guard has ended the command; empty if it has not."""
-        self._asked_ms = inf
+        self._sigterm_ms = inf
         """When SIGTERM was sent."""
 
     def serve(self) -> None:
@@ -123,9 +125,9 @@ class CommandGuard:
                 self._report(f"failed {NOT_RUNNABLE} {error.strerror}")
                 return
             self._follow()
-            stays = "again" in self._words and not self._why and self._tree.is_gone
+            stays = "again" in self._flags and not self._end_reason and self._tree.is_gone
             family.forget_groups()
-            self._report((self._why or self._result) + READY * stays)
+            self._report((self._end_reason or self._result) + READY * stays)
             if not stays:
                 return
             self._forget_run()
@@ -152,9 +154,9 @@ class CommandGuard:
                 return False
             else:
                 assert kind == "begin", f"unknown order {line!r}"
-                token, until_ms, *self._words = value.split(" ")
+                token, until_ms, *self._flags = value.split(" ")
                 self._environment |= {} if token == "-" else {b"ZRAFT_FENCING_TOKEN": token.encode()}  # noqa: S105
-                self._has_own_group |= "group" in self._words
+                self._has_own_group |= "group" in self._flags
                 self._until_ms = float(until_ms)
                 return True
 
@@ -166,8 +168,8 @@ class CommandGuard:
             resources.lock_memory()
             resources.raise_priority(NICE)
         poll = children.poll(self._orders, self._wakeup)
-        if self._feed >= 0:
-            poll.register(self._feed, select.POLLOUT)
+        if self._stdin_pipe >= 0:
+            poll.register(self._stdin_pipe, select.POLLOUT)
         while self._reap():
             due_ms = min(self._due_ms(), self._tree.due_ms)
             self._timer.set(None if due_ms == inf else due_ms)
@@ -177,16 +179,16 @@ class CommandGuard:
                 elif not (self._read_orders() if descriptor == self._orders else self._write_input()):
                     poll.unregister(descriptor)
             self._act(boot_ms())
-        os.close(self._failure)
-        if self._feed >= 0:
-            os.close(self._feed)
+        os.close(self._exec_error_pipe)
+        if self._stdin_pipe >= 0:
+            os.close(self._stdin_pipe)
 
     def _start(self) -> None:
-        self._failure, failure = pipe()
+        self._exec_error_pipe, failure = pipe()
         stdin = None
         if self._input is not None:
-            stdin, self._feed = os.pipe()
-            os.set_blocking(self._feed, False)
+            stdin, self._stdin_pipe = os.pipe()
+            os.set_blocking(self._stdin_pipe, False)
         guard = os.getpid()
         # The guard's handlers would swallow a signal that is meant for the child.
         signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)
@@ -214,7 +216,7 @@ class CommandGuard:
             os.setpgid(0, 0)
             os.write(self._reports, f"group {os.getpid()}\n".encode())
             take_foreground(group)
-        for number in (*_OF_TERMINALS, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2):
+        for number in (*_TERMINAL_SIGNALS, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2):
             signal.signal(number, signal.SIG_IGN if number in self._ignored else signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, self._blocked)
         return become(self._command, self._environment)
@@ -223,11 +225,11 @@ class CommandGuard:
         """Write to the command's standard input without blocking; return whether data is left."""
         assert self._input is not None, "only then there is a pipe"
         with suppress(BrokenPipeError):  # The command need not read it.
-            self._input = self._input[os.write(self._feed, self._input) :]
+            self._input = self._input[os.write(self._stdin_pipe, self._input) :]
             if self._input:
                 return True
-        os.close(self._feed)
-        self._feed = -1
+        os.close(self._stdin_pipe)
+        self._stdin_pipe = -1
         return False
 
     def _report(self, line: str) -> None:
@@ -238,13 +240,13 @@ class CommandGuard:
         """Return when SIGTERM or the first SIGKILL is due."""
         if self._tree.is_killed:
             return inf
-        return self._until_ms - self._grace_ms if self._asked_ms == inf else self._kill_ms()
+        return self._until_ms - self._grace_ms if self._sigterm_ms == inf else self._kill_ms()
 
     def _kill_ms(self) -> float:
-        return min(self._asked_ms + self._grace_ms, self._until_ms)
+        return min(self._sigterm_ms + self._grace_ms, self._until_ms)
 
     def _act(self, now_ms: float) -> None:
-        if self._asked_ms == inf and now_ms >= self._until_ms - self._grace_ms:
+        if self._sigterm_ms == inf and now_ms >= self._until_ms - self._grace_ms:
             self._end("lost")
         if now_ms >= self._kill_ms():
             self._tree.kill_at(now_ms)
@@ -252,18 +254,18 @@ class CommandGuard:
 
     def _end(self, why: str) -> None:
         """Send SIGTERM to the command and all its descendants, once."""
-        if self._asked_ms == inf:
-            self._why = "" if self._result and not self._is_waiting else why
-            self._asked_ms = boot_ms()
+        if self._sigterm_ms == inf:
+            self._end_reason = "" if self._result and not self._is_waiting else why
+            self._sigterm_ms = boot_ms()
             self._tree.terminate()
 
     def _reap(self) -> bool:
         """Collect the processes that have exited; return whether to wait for others."""
         if (ended := self._tree.reap()) is not None:
             self._exited(ended.code)
-            if self._tree.is_gone or ("spare" in self._words and self._asked_ms == inf):
+            if self._tree.is_gone or ("spare" in self._flags and self._sigterm_ms == inf):
                 return False
-            if "wait" in self._words and self._result == "exit 0" and self._asked_ms == inf:
+            if "wait" in self._flags and self._result == "exit 0" and self._sigterm_ms == inf:
                 self._is_waiting = True
                 self._report(WAITING)
             else:
@@ -271,8 +273,11 @@ class CommandGuard:
         return not self._tree.is_gone
 
     def _exited(self, code: int) -> None:
-        failure = os.read(self._failure, _READ_BYTES)  # Its other end has closed by now.
-        self._result = f"failed {failure.decode()}" if failure else f"exit {code}" if code >= 0 else f"signal {-code}"
+        failure = os.read(self._exec_error_pipe, _READ_BYTES)  # Its other end has closed by now.
+        if failure:
+            self._result = f"failed {failure.decode()}"
+        else:
+            self._result = f"exit {code}" if code >= 0 else f"signal {-code}"
 
     def _read_orders(self) -> bool:
         """Carry out the orders that have arrived; return False if the runner has gone."""
@@ -286,6 +291,7 @@ class CommandGuard:
         return True
 
     def _carry_out(self, data: bytes) -> None:
+        """Add `data` to the unparsed bytes, and carry out each complete order."""
         *lines, self._rest = (self._rest + data).split(b"\n")
         for line in lines:
             kind, _, value = line.decode().partition(" ")
@@ -299,7 +305,8 @@ class CommandGuard:
                 self._end("lost")
 
     def _pass_on(self, number: int) -> None:
-        if not (self._has_own_group and number in _OF_TERMINALS and family.send(-self._tree.pid, number)):
+        """Send a signal to the command. One that a terminal would send goes to its process group, if it has its own."""
+        if not (self._has_own_group and number in _TERMINAL_SIGNALS and family.send(-self._tree.pid, number)):
             family.send(self._tree.pid, number)
 
 

@@ -1,6 +1,6 @@
 """Carries out the actions of the guard's queue with processes: the active run, and the keeper started in advance.
 
-A keeper is a process between the guard and one script. All processes that the script leaves behind become the keeper's
+A keeper is a process between the guard and one hook. All processes that the hook leaves behind become the keeper's
 children, so it can end them, also if the guard is killed. One is started in advance, since Python takes time to load.
 """
 
@@ -28,7 +28,7 @@ LOCK_RETRY_MS = 20.0
 
 
 class Executor:
-    """Starts and ends the scripts of `queue`. Takes `lock` before the first script. `publish` gets each ended lease."""
+    """Starts and ends the hooks of `queue`. Takes `lock` before the first hook. `publish` gets each ended lease."""
 
     def __init__(
         self,
@@ -44,11 +44,11 @@ class Executor:
         self._poll = poll
         self._publish = publish
         self._nice = os.getpriority(os.PRIO_PROCESS, 0)
-        """Nice value of the scripts."""
+        """Nice value of the hooks."""
         self.run: ActiveRun | None = None
         """The processes of the queue's active run."""
         self._owed_links = ""
-        """The snapshot of the last ``leader`` run, until a cleanup has succeeded."""
+        """The snapshot of symbolic links from the last ``leader`` run, until a cleanup has succeeded."""
         self._unstarted: dict[str, object] = {}
         """The report for an active run that has got no keeper."""
         self._next_keeper: KeeperProcess | None = None
@@ -84,7 +84,7 @@ class Executor:
             self.carry_out()
 
     def release(self, now_ms: float) -> None:
-        """Publish the leases that have ended. Another guard of this node may still run the script of an older one."""
+        """Publish the leases that have ended. Another guard of this node may still run the hook of an older one."""
         if self._queue.leases.has_unpublished and self._has_lock(now_ms):
             self._queue.release()
             self.carry_out()
@@ -130,7 +130,7 @@ class Executor:
         return False
 
     def _start(self, order: RunOrder) -> None:
-        """Have a keeper run the script: the spare one, or else a new one. `ActiveRun` sends it the order."""
+        """Have a keeper run the hook: the spare one, or else a new one. `ActiveRun` sends it the order."""
         self._next_keeper_at = boot_ms() + KEEPER_DELAY_MS
         if order["env"].get("ZRAFT_REASON") == "recovery" and self._reporter.was_cleaned_up():
             # The previous guard has cleaned up since the node read the journal, so nothing is left to recover.
@@ -157,6 +157,7 @@ class Executor:
         return {**order, "env": order["env"] | {SNAPSHOT: links}}
 
     def _finish(self) -> None:
+        """Report the end of the active run, and remember what its cleanup will need."""
         run = self.run
         self.run = None
         if run is None:
@@ -175,9 +176,12 @@ class Executor:
 
     @property
     def _wants_keeper(self) -> bool:
-        """Whether a keeper is missing, and no script is about to start. A keeper's start would slow that down."""
+        """Whether a keeper is missing, and no hook is about to start. A keeper's start would slow that down."""
         queue = self._queue
-        is_calm = queue.waiting is None and not queue.leases.cleanup_is_due if self.run is None else self.run.started
+        if self.run is None:
+            is_calm = queue.waiting is None and not queue.leases.cleanup_is_due
+        else:
+            is_calm = self.run.started
         return self._next_keeper is None and not queue.closed and is_calm
 
     def prepare_keeper(self, now_ms: float) -> None:
@@ -204,4 +208,5 @@ class Executor:
                 self.run.child_ended(pid, status)
 
     def _spared(self) -> list[int]:
+        """Return the children of the guard that are no part of the active run, and so must not be killed with it."""
         return [] if self._next_keeper is None else [self._next_keeper.pid]

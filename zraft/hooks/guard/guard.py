@@ -1,27 +1,27 @@
-"""The guard: a small program beside each node that runs the scripts of the node and ends them.
+"""The guard: a small program beside each node that runs the hooks of the node and ends them.
 
 It is started with ``python -S -E -s guard.py LOCKFILE``, reads orders from standard input and writes reports to
-standard output (`protocol`). It is a separate process, so that a hung script cannot block consensus, and a dead node
-cannot leave a script behind. It runs one script at a time, through a `keeper`. One more keeper is always started in
+standard output (`protocol`). It is a separate process, so that a hung hook cannot block consensus, and a dead node
+cannot leave a hook behind. It runs one hook at a time, through a `keeper`. One more keeper is always started in
 advance.
 
-- A newer order ends a running ``leader`` script: SIGTERM, the grace period, SIGKILL. A cleanup script (``follower`` or
+- A newer order ends a running leader hook: SIGTERM, the grace period, SIGKILL. A cleanup hook (``follower`` or
   ``stop``) is never ended for a newer order; only its own timeout applies.
-- The next script starts only when no process of the previous one is left. Of several waiting runs, only the newest is
+- The next hook starts only when no process of the previous one is left. Of several waiting runs, only the newest is
   carried out.
-- Before the first script, the guard takes the lock of the node. Another guard holds it while any process of
-  its scripts is left.
-- A script lease (`script_lease`) ends when its deadline passes, and its script is ended. A renewal that is read after
+- Before the first hook, the guard takes the lock of the node. Another guard holds it while any process of
+  its hooks is left.
+- A script lease (`script_lease`) ends when its deadline passes, and its hook is ended. A renewal that is read after
   the deadline is too late.
-- When nothing is left of the script of a lease, the guard sends the secret of the lease to the node and to its peers
+- When nothing is left of the hook of a lease, the guard sends the secret of the lease to the node and to its peers
   (`notices`). With a power-off hook, they get signs of life until then, so that they leave this host on.
-- When the node exits or its pipe closes, the guard ends a ``leader`` script and then runs the cleanup that is due. A
-  cleanup script that runs already may finish. No other waiting run is started. Then the guard writes down what the
-  scripts have printed meanwhile (`held_lines`), and exits.
+- When the node exits or its pipe closes, the guard ends a leader hook and then runs the cleanup that is due. A
+  cleanup hook that runs already may finish. No other waiting run is started. Then the guard writes down what the
+  hooks have printed meanwhile (`held_lines`), and exits.
 - Under systemd, a node that has been silent for too long is killed (`watchdog`).
 - When the guard dies first, its node starts another one for that cleanup alone: ``guard.py LOCKFILE BOOT_ID``. Its
   standard input then has only that order.
-- When the guard fails after its node has died, it kills all scripts, and starts again for that cleanup alone.
+- When the guard fails after its node has died, it kills all hooks, and starts again for that cleanup alone.
 
 The loop never blocks. Pipes are non-blocking, a fork does not wait for exec, and a timer that counts a suspend gives
 the time. While there is a lease, the guard reads no files but those of ``/proc``, which are in memory.
@@ -75,16 +75,18 @@ NODE_LOOK_MS = 5.0
 """How often to poll whether the node has exited, on a system without a parent-death signal."""
 NICE = -10
 POLL_AGAIN_S = 0.01
-RESTARTS_MAX, RESTART_PAUSE_S = 40, 0.25
-"""How often a guard without a node starts again after an error, and the pause between two attempts."""
+RESTARTS_MAX = 40
+"""How often a guard without a node starts again after an error."""
+RESTART_PAUSE_S = 0.25
+"""The pause between two such attempts."""
 JOURNAL = "hooks.orphan"
 """File beside the lock, for reports written without the node."""
 
 
 class Guard:
-    """The event loop of the guard, the process that runs and kills a node's hook scripts.
+    """The event loop of the guard, the process that runs and kills a node's hooks.
 
-    `orders` and `reports` are the non-blocking pipes from and to the node. `lock` is taken before the first script.
+    `orders` and `reports` are the non-blocking pipes from and to the node. `lock` is taken before the first hook.
     `node` is the process id of the node, which is the parent; None if it has exited already.
     `calls` is the descriptor of the node's `zraft.system.call_record`, if the guard has inherited one.
     """
@@ -124,7 +126,7 @@ class Guard:
         self._poll.register(reports, 0)
 
     def serve(self) -> None:
-        """Work until the node has exited or ordered a stop, and no process of a script is left."""
+        """Work until the node has exited or ordered a stop, and no process of a hook is left."""
         locked = resources.lock_memory()
         nice = resources.raise_priority(NICE)
         self._reporter.put({"kind": "ready", "pid": os.getpid(), "locked": locked, "nice": nice})
@@ -137,13 +139,13 @@ class Guard:
             self._notices.close()
 
     def inherit(self, order: RunOrder, boot_id: str) -> None:
-        """Set this guard up to run only the cleanup script that a dead guard has left. The node is about to exit."""
+        """Set this guard up to run only the cleanup hook that a dead guard has left. The node is about to exit."""
         self._reporter.life = boot_id
         self._orphan()
         self._queue.inherit(order)
 
     def clean_up_after_error(self) -> None:
-        """After a crash, run the pending cleanup script, unless the node lives to do so. Kill all scripts first."""
+        """After a crash, run the pending cleanup hook, unless the node lives to do so. Kill all hooks first."""
         is_alone = self._orphaned or os.getppid() != self._node
         order = self._queue.abandon() if is_alone else None
         if order is None:
@@ -163,8 +165,13 @@ class Guard:
         Deadlines come first, so that no late order renews an expired lease.
         """
         notices_ms = None if self._notices is None else self._notices.due_ms()
-        looks = self._orphaned and self._node is not None and not self._is_told_of_exit
-        moments = [self._executor.due_ms(), notices_ms, self._exit_at, boot_ms() + NODE_LOOK_MS if looks else None]
+        polls_for_node_exit = self._orphaned and self._node is not None and not self._is_told_of_exit
+        moments = [
+            self._executor.due_ms(),
+            notices_ms,
+            self._exit_at,
+            boot_ms() + NODE_LOOK_MS if polls_for_node_exit else None,
+        ]
         moments.append(None if self._watchdog is None else self._watchdog.due_ms)
         if self._notices is not None and self._queue.stopping_term is not None:
             moments.append(self._notices.sign_of_life_ms)
@@ -236,10 +243,10 @@ class Guard:
         self._idle_since = self._idle_since or now_ms
         self._reporter.write_output()  # The notice is sent. The next node reads the file once its guard has the lock.
         self._lock.release()
-        stays = [None if self._notices is None else self._notices.wait_until(now_ms)]
+        exit_delays = [None if self._notices is None else self._notices.wait_until(now_ms)]
         if self._orphaned and self._node is not None and self._queue.leases.published is not None:
-            stays.append(self._idle_since + NODE_END_MS)
-        self._exit_at = min((at_ms for at_ms in stays if at_ms is not None and at_ms > now_ms), default=None)
+            exit_delays.append(self._idle_since + NODE_END_MS)
+        self._exit_at = min((at_ms for at_ms in exit_delays if at_ms is not None and at_ms > now_ms), default=None)
         return self._exit_at is None and (self._orphaned or not self._writer.backlog_bytes)
 
     # Orders
@@ -346,7 +353,7 @@ class Guard:
         self._orphan()
 
     def _orphan(self) -> None:
-        """Switch to working without the node: stop reading orders, end the script, and clean up."""
+        """Switch to working without the node: stop reading orders, end the hook, and clean up."""
         if self._orphaned:
             return
         self._orphaned = True

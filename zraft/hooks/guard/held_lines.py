@@ -1,4 +1,4 @@
-"""What scripts print after their node has died, until the guard has time to write it to a file. No I/O."""
+"""Buffers what hooks print after their node has died, until the guard has time to write it to a file. No I/O."""
 
 import json
 from collections import deque
@@ -7,7 +7,7 @@ from typing import Any
 LINES_MAX = 200
 """The next process of the node publishes these lines at once, so they must leave room among its recent events."""
 BYTES_MAX = 1 << 18
-"""The guard's memory is locked."""
+"""The buffer must stay small, because the guard's memory is locked."""
 
 
 class HeldLines:

@@ -1,14 +1,14 @@
-"""The keeper: a small program between the guard and one script, which makes sure that no process of the script is left.
+"""The keeper: a small program between the guard and one hook, which makes sure that no process of the hook is left.
 
 It is started in advance with ``python -S -E -s keeper.py``. It reads the order for its only run from standard input,
-and writes reports to standard output (`protocol`). All processes that the script starts are descendants of the keeper,
+and writes reports to standard output (`protocol`). All processes that the hook starts are descendants of the keeper,
 in any group or session; `run` says what holds on a system that cannot find descendants.
 
-- It ends the script at its timeout or on an order of the guard: SIGTERM, the grace period, then SIGKILL until no
+- It ends the hook at its timeout or on an order of the guard: SIGTERM, the grace period, then SIGKILL until no
   process is left.
-- It knows when the script lease ends, and then ends the script even if the guard is stopped and the node dead.
-- When the pipe from the guard closes, it kills the script at once.
-- If it reports the end of the run and exits, no process of the script is left. If it exits without that report, the
+- It knows when the script lease ends, and then ends the hook even if the guard is stopped and the node dead.
+- When the pipe from the guard closes, it kills the hook at once.
+- If it reports the end of the run and exits, no process of the hook is left. If it exits without that report, the
   guard cleans up.
 - It shares the locked file of the guard (`lock`). So the next guard waits for the keeper even if this guard has died.
 
@@ -46,7 +46,7 @@ REPORT_BACKLOG_BYTES_MAX = 1 << 18
 
 
 class Keeper:
-    """The event loop of a keeper, the process that supervises one script.
+    """The event loop of a keeper, the process that supervises one hook.
 
     `orders` and `reports` are the non-blocking pipes from and to the guard.
     """
@@ -133,7 +133,7 @@ class Keeper:
             self._over = True
 
     def _handle_guard_exit(self) -> None:
-        """Kill the script at once, because no other process would end it."""
+        """Kill the hook at once, because no other process would end it."""
         self._guard_gone = True
         self._poll.unregister(self._orders)
         self._poll.unregister(self._reports)

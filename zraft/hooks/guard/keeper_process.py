@@ -24,7 +24,7 @@ _FIELDS = ("seq", "argv", "env", "cwd", "user", "timeout_ms", "grace_ms", *SCRIP
 
 
 class KeeperProcess:
-    """A keeper, the child process that will supervise one script, started in advance.
+    """A keeper, the child process that will supervise one hook, started in advance.
 
     `lock` is the descriptor of the locked file that the keeper shares. Raises OSError if the process cannot be started.
     """
@@ -45,9 +45,9 @@ class KeeperProcess:
 
 
 class ActiveRun:
-    """The guard's view of a script that runs under a keeper, until no process of the script is left.
+    """The guard's view of a hook that runs under a keeper, until no process of the hook is left.
 
-    `order` is the node's `run` order, and `nice` the script's nice value.
+    `order` is the node's `run` order, and `nice` the hook's nice value.
     """
 
     def __init__(
@@ -56,14 +56,14 @@ class ActiveRun:
         self.seq: int = order["seq"]
         self.event: str = order["event"]
         self.started = False
-        """The script has been started."""
+        """The hook has been started."""
         self.links = ""
-        """The snapshot of links that the script follows."""
+        """The snapshot of links that the hook follows."""
         self.keeper_pid = keeper.pid
         self.has_escaped = False
-        """Whether the script may have left a process that cannot be killed. Then nothing proves its lease's end."""
+        """Whether the hook may have left a process that cannot be killed. Then nothing proves its lease's end."""
         self.has_exited = False
-        """The script has exited by itself, even if processes of it were left."""
+        """The hook has exited by itself, even if processes of it were left."""
         self._keeper = keeper
         self._reporter = reporter
         self._poll = poll
@@ -71,19 +71,19 @@ class ActiveRun:
         self._writer = Writer(keeper.orders, ORDER_BACKLOG_BYTES_MAX)
         self._began_ms = boot_ms()
         self._pid: int | None = None
-        """Process id of the script."""
+        """Process id of the hook."""
         self._result: dict[str, Any] = {"exit_code": None, "signal": None, "duration_ms": 0}
-        """Exit code or signal of the script itself, as far as known."""
+        """Exit code or signal of the hook itself, as far as known."""
         self._final: dict[str, Any] | None = None
-        """The last report of the keeper: no process of the script is left."""
+        """The last report of the keeper: no process of the hook is left."""
         self._reason: str | None = None
-        """Why the script is being ended."""
+        """Why the hook is being ended."""
         self._late_ms = 0
         self._was_finishing = False
-        """Whether the script has got its stop signal for a planned stop."""
+        """Whether the hook has got its stop signal for a planned stop."""
         self._keeper_deadline_ms: int | None = None
         """The lease deadline that was last sent to the keeper."""
-        self._refused: deque[dict[str, Any]] = deque()
+        self._unsent_lines: deque[dict[str, Any]] = deque()
         """The newest lines for which the pipe to the node had no room."""
         self._dropped = 0
         """Number of dropped lines that are not reported yet."""
@@ -133,7 +133,7 @@ class ActiveRun:
             self._writer.put({"kind": "until", "deadline_ms": deadline_ms})
 
     def end(self, reason: str, grace_ms: int, late_ms: int) -> None:
-        """End the script: SIGTERM, the grace period, SIGKILL. See `run_queue.End`."""
+        """End the hook: SIGTERM, the grace period, SIGKILL. See `run_queue.End`."""
         if self._reason in (None, FINISH):
             self._reason = reason
             self._late_ms = late_ms
@@ -153,7 +153,7 @@ class ActiveRun:
             self._reporter.put({"kind": "stuck", "seq": self.seq, "pids": stuck})
 
     def child_ended(self, pid: int, status: int) -> None:
-        """Handle the exit of a child of the guard: the keeper, or a script whose keeper has died."""
+        """Handle the exit of a child of the guard: the keeper, or a hook whose keeper has died."""
         if pid == self.keeper_pid:
             self._lose_keeper()
         elif pid == self._pid:
@@ -192,7 +192,7 @@ class ActiveRun:
 
     @property
     def was_interrupted(self) -> bool:
-        """Whether the keeper died before its script, or a foreign SIGKILL, as of the OOM killer, hit the script."""
+        """Whether the keeper died before its hook, or a foreign SIGKILL, as of the OOM killer, hit the hook."""
         if self._reason is not None:
             return False
         final = self._final or {"reason": "keeper_died"}
@@ -202,13 +202,13 @@ class ActiveRun:
         """Report the end of the run."""
         if self._dropped:
             self._reporter.put({"kind": "dropped", "seq": self.seq, "lines": self._dropped})
-        for line in self._refused:
+        for line in self._unsent_lines:
             self._reporter.put(line)
         if self._final is None:
             reason = "keeper_died" if self._reason in (None, FINISH) else self._reason
             self._final = {"kind": "ended", "seq": self.seq, **self._result, "reason": reason, "late_ms": 0}
         if self._final["kind"] == "ended" and self._final["reason"] == "deadline":
-            # The delay of whichever process ended the script.
+            # The delay of whichever process ended the hook.
             self._final["late_ms"] = self._final["late_ms"] or self._late_ms
         if self._was_finishing and self._final["kind"] == "ended" and self._final["reason"] not in (FINISH, "exit"):
             self._final["cut_short"] = True
@@ -255,11 +255,11 @@ class ActiveRun:
         """Pass on a line. If the node is too far behind, keep the newest ones: they may be the last of the run."""
         if self._dropped and self._reporter.offer({"kind": "dropped", "seq": self.seq, "lines": self._dropped}):
             self._dropped = 0
-        self._refused.append(line)
-        while self._refused and self._reporter.offer(self._refused[0]):
-            self._refused.popleft()
-        if len(self._refused) > LAST_LINES * len(STREAMS):
-            self._refused.popleft()
+        self._unsent_lines.append(line)
+        while self._unsent_lines and self._reporter.offer(self._unsent_lines[0]):
+            self._unsent_lines.popleft()
+        if len(self._unsent_lines) > LAST_LINES * len(STREAMS):
+            self._unsent_lines.popleft()
             self._dropped += 1
 
     def _lose_keeper(self) -> None:

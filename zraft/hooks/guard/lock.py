@@ -1,4 +1,4 @@
-"""The lock that prevents the scripts of two guards from running at once.
+"""The lock that prevents the hooks of two guards from running at once.
 
 The lock belongs to an open file that the guard shares with its keepers. So it is held until all of them have exited.
 """

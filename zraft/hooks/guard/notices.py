@@ -2,6 +2,10 @@
 
 The connections are made in advance, so that a notice leaves at once. Nothing is queued for a peer that cannot be
 reached. Each notice is sent several times, since it may be lost, and receiving it twice does no harm.
+
+A *notice* has the secret which proves that a script lease has ended, so that the next leader need not wait for it to
+expire. A *sign of life* is a notice without a secret. It says that this host is still stopping its service, and must
+not be powered off.
 """
 
 from collections.abc import Iterable, Sequence
@@ -20,7 +24,9 @@ from zraft.wire.scriptlease import NO_SECRET, Notice
 REPEATS_MS = (0.0, 20.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1_600.0)
 """When a notice is sent, counted from the end of the lease."""
 RENEW_MS = 200.0
+"""How often to look for failed handshakes, and renew those connections."""
 SIGN_OF_LIFE_MS = 200.0
+"""The shortest time between two signs of life."""
 UNREACHED_MS = 810.0
 """Longest delay of the guard's exit for peers that have not accepted a notice: until its last repetition but one."""
 PATIENCE_MS = 1_000.0

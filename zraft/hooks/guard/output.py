@@ -1,6 +1,6 @@
-"""The output of a script: splits it into lines, and limits their rate. No I/O. Used by the keeper.
+"""The output of a hook: splits it into lines, and limits their rate. No I/O. Used by the keeper.
 
-A script must not wait for the reader of its output. It must not take the processor from the node by printing either,
+A hook must not wait for the reader of its output. It must not take the processor from the node by printing either,
 nor push everything else out of the log. So long lines are cut at `LINE_BYTES_MAX`, and lines beyond `LINES_PER_S_MAX`
 (after a first burst) are dropped and counted. But the last lines of a run often say why it has ended. So the newest
 `LAST_LINES` of each stream are held back in place of being dropped, and are passed on at the latest when the run ends.
@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 LINE_BYTES_MAX = 8_192
 LINES_PER_S_MAX = 200
-"""The rate limit for a script's output. Each line takes time in the node's loop, which must answer heartbeats."""
+"""The rate limit for a hook's output. Each line takes time in the node's loop, which must answer heartbeats."""
 BURST_LINES_MAX = 1_000
 COUNTED_LENGTH = 256
 """For the output rate limit, a line counts once more for each this many characters that it has in the log."""
@@ -81,7 +81,7 @@ def _cost(text: str) -> int:
 
 
 class Budget:
-    """A token bucket for a script's output on both streams: `BURST_LINES_MAX` at once, then `LINES_PER_S_MAX`."""
+    """A token bucket for a hook's output on both streams: `BURST_LINES_MAX` at once, then `LINES_PER_S_MAX`."""
 
     def __init__(self, now_ms: float) -> None:
         self._left = float(BURST_LINES_MAX)
@@ -102,7 +102,7 @@ class Budget:
 
 
 class Output:
-    """Both streams of one script. `feed` takes their bytes, and `take` returns the lines that may be passed on."""
+    """Both streams of one hook. `feed` takes their bytes, and `take` returns the lines that may be passed on."""
 
     def __init__(self, now_ms: float) -> None:
         self.dropped = 0
@@ -142,7 +142,7 @@ class Output:
         return taken
 
     def take_all(self) -> list[tuple[str, Line]]:
-        """Return the lines that are held back, whatever the rate, because the script has exited."""
+        """Return the lines that are held back, whatever the rate, because the hook has exited."""
         return [self._pop_oldest() for _ in range(sum(map(len, self._waiting.values())))]
 
     def _pop_oldest(self) -> tuple[str, Line]:

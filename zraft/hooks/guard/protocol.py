@@ -10,14 +10,14 @@ Orders, from the node to the guard. Times are in milliseconds of `zraft.system.c
 run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, office, follows, afterwards, retries,
          is_service, daemon_within_ms, signals_group, signals_main, stop_signal, ends_at_failure, watches_daemon,
          names_programs, needs_clean_stop:
-         run `argv` once no earlier script is left. These may be null: `user` (the user
+         run `argv` once no earlier hook is left. These may be null: `user` (the user
          of the node), `timeout_ms`, and `follows`, the ``leader`` run that this run cleans up after. The following
          belong to ``leader`` runs, and are null for all others. `deadline_ms`: when the script lease ends. `office`:
          the script lease, with its term, two secrets of 32 bytes in hex (released, died), and lasting: whether the
-         effects of the script outlast it, or null if they do once it has exited by itself. `afterwards`: a whole run
+         effects of the hook outlast it, or null if they do once it has exited by itself. `afterwards`: a whole run
          order without ZRAFT_REASON, for the cleanup that the guard starts by itself when the deadline passes or the
          node dies. These may be left out: `retries`, whether this run is repeated if it fails, so that a lease waits
-         for the retries of its cleanup; `is_service`, whether the exit of the script ends its other processes, unless
+         for the retries of its cleanup; `is_service`, whether the exit of the hook ends its other processes, unless
          it exits with 0 before `daemon_within_ms`; `signals_group`, whether processes outside its process group are
          signalled only once that is empty; `signals_main`, whether a process is signalled only once its parent has
          exited; `stop_signal`, the number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with
@@ -27,15 +27,15 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
          while a cleanup with that field runs after the node has stopped
 renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to the deadline, or remove the deadline
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
-end      no fields: end the ``leader`` script and its lease, and drop a waiting ``leader`` run
+end      no fields: end the leader hook and its lease, and drop a waiting ``leader`` run
 finish   seq, grace_ms: send that ``leader`` run its stop signal, and SIGKILL after `grace_ms`, but leave its lease
          open. Any other end of the run moves SIGKILL forward to the run's own grace period, without a second signal.
          So does another `finish` whose `grace_ms` is null, which the node sends after a fault. With 0, the node kills
          a run of any event
 ping     n
 watch    limit_ms: from now on, kill the node if it sends no order for so long; 0 ends that, and so does `stop`
-stop     no fields: as `end`; then let other scripts finish, start the waiting run, and exit. A second `stop` ends all
-         scripts
+stop     no fields: as `end`; then let other hooks finish, start the waiting run, and exit. A second `stop` ends all
+         hooks
 secret   keys: the secret keys of the nodes, with which the notices are encrypted; before the first `peers`
 peers    node, boot_id, cluster_id, endpoints, path: the peers that get notices of ended leases, and the sender of these
          notices. Both numbers are in hex. `path` is the ``sys.path`` of the node, from which the guard now loads ZeroMQ
@@ -47,24 +47,24 @@ Reports, from the guard to the node:
 ready     pid, locked, nice: of the guard; whether its memory is locked, and its nice value
 pong      n: of the ping
 renewed   n, late_ms: of the order; the longest delay of the guard's timer since the last such report
-waiting   what: the reason why no script can start yet
-started   seq, pid, links, at_ms: of the script; the pid is also its process group and session. `links` is the
+waiting   what: the reason why no hook can start yet
+started   seq, pid, links, at_ms: of the hook; the pid is also its process group and session. `links` is the
           snapshot of `zraft.system.links` that the run follows, if its variables have asked for one or given one
 output    seq, stream, line, cut, holder, at_ms: a line of ``stdout`` or ``stderr``, and how many bytes were cut off
           its end. With `holder`, one of `HOLDER_REPORTS`, the line is the text of that report, and is never dropped
 dropped   seq, lines, at_ms: so many lines of output were dropped at this point
-exited    seq, exit_code, signal, duration_ms, left, programs, at_ms: the script has exited, but these of its
+exited    seq, exit_code, signal, duration_ms, left, programs, at_ms: the hook has exited, but these of its
           processes are left. `programs` has the names of the topmost ones; if those change, the report is repeated
-stuck     seq, pids, at_ms: processes of the script that SIGKILL has not ended yet; `ended` waits for them
+stuck     seq, pids, at_ms: processes of the hook that SIGKILL has not ended yet; `ended` waits for them
 ended     seq, exit_code, signal, duration_ms, reason, late_ms, cut_short, daemon_crash, at_ms: no process of the
-          script is left. Exit code or signal is null, or both if unknown. `reason` is exit, or why the script was
+          hook is left. Exit code or signal is null, or both if unknown. `reason` is exit, or why the hook was
           killed: end, replaced, timeout, deadline, stop, node_died, keeper_died, finish, fault. `late_ms`: how long
           after its deadline it was ended. `cut_short` is present only if another reason has replaced finish, and
-          `daemon_crash` only if the script's daemon has crashed: it is the exit code, or the negative signal
+          `daemon_crash` only if the hook's daemon has crashed: it is the exit code, or the negative signal
 skipped   seq, reason, at_ms: the run was never started: newer, end, deadline, stop, or done (by the guard itself)
-failed    seq, exit_code, reason, at_ms: the script could not be started. Exit code 127: not found; 126: not
+failed    seq, exit_code, reason, at_ms: the hook could not be started. Exit code 127: not found; 126: not
           executable; null: neither
-released  term, secret: nothing is left of the script of that lease, and the secret proves it
+released  term, secret: nothing is left of the hook of that lease, and the secret proves it
 rejected  reason: an order was invalid, and was ignored
 ========  ====================================================================================================
 
@@ -72,7 +72,7 @@ rejected  reason: an order was invalid, and was ignored
 keeper use the same format, with the messages in `KEEPER_ORDERS` and `KEEPER_REPORTS`.
 
 After an upgrade of the package, a running guard starts keepers of the new version, and fails on a field that it does
-not know. So a keeper or holder does or reports something new only if its order asks for it.
+not know. So a keeper or address holder does or reports something new only if its order asks for it.
 """
 
 import json
@@ -85,12 +85,15 @@ Message = dict[str, Any]
 
 
 class LeaseClaim(TypedDict):
-    """The script lease in the order of a ``leader`` run."""
+    """The script lease in the order of a ``leader`` run, where its key is ``office``."""
 
     term: int
     released: str
+    """The secret that proves that the lease has ended."""
     died: str
+    """The secret that proves that the node has exited too."""
     lasting: bool | None
+    """Whether the hook's effects outlast it; None if they do once it has exited by itself."""
 
 
 class RunOrder(TypedDict):
@@ -141,12 +144,12 @@ FINISH = "finish"
 
 
 MESSAGE_BYTES_MAX = 1 << 20
-"""Longest accepted line. The environment of a script is much smaller."""
+"""Longest accepted line. The environment of a hook is much smaller."""
 _INTEGER_MAX = 1 << 63
 _NUMBER_DIGITS_MAX = 16
 _SECRET_DIGITS = 64
 _NICE = range(-20, 20)
-_LEADERS_ALONE = ("deadline_ms", "office", "afterwards")
+_LEADER_ONLY_FIELDS = ("deadline_ms", "office", "afterwards")
 """Fields that only ``leader`` runs have."""
 SCRIPT_OPTIONS = (
     "is_service",
@@ -271,8 +274,9 @@ _RESULT: dict[str, Check] = {
 }
 
 Kinds = Mapping[str, Mapping[str, Check]]
+"""A schema: for each kind of message, its fields, each with the check of its value."""
 
-_OF_A_HOLDER: Kinds = {
+_HOLDER_FIELDS: Kinds = {
     "started": {"pid": _is_integer},
     "exited": {"exit_code": _is_integer},
     "succeeded": {"duration_ms": _is_integer, "has_processes": _is_flag},
@@ -281,7 +285,7 @@ _OF_A_HOLDER: Kinds = {
     "crashed": {"daemon_crash": _is_exit_status},
     "lost": {},
 }
-HOLDER_REPORTS: Kinds = {kind: {**fields, "line": _is_line} for kind, fields in _OF_A_HOLDER.items()}
+HOLDER_REPORTS: Kinds = {kind: {**fields, "line": _is_line} for kind, fields in _HOLDER_FIELDS.items()}
 """The fields of each report from the holder of floating IPs to its keeper, about the user's command.
 
 `exited` says that the addresses outlast the command, and `succeeded` that a service has exited with 0. `left` and
@@ -291,13 +295,19 @@ a stop grace no longer applies. Only its line goes on to the guard.
 """
 
 
-def _is_of_a_holder(value: object) -> bool:
-    return flaw(value, _OF_A_HOLDER) is None
+def _is_holder_report(value: object) -> bool:
+    return flaw(value, _HOLDER_FIELDS) is None
 
 
-_OF_A_RUN: Kinds = {
+_RUN_REPORTS: Kinds = {
     "started": {"seq": _is_integer, "pid": _is_integer, "links": _is_text},
-    "output": {"seq": _is_integer, "stream": _is_text, "line": _is_line, "cut": _is_integer, "holder": _is_of_a_holder},
+    "output": {
+        "seq": _is_integer,
+        "stream": _is_text,
+        "line": _is_line,
+        "cut": _is_integer,
+        "holder": _is_holder_report,
+    },
     "dropped": {"seq": _is_integer, "lines": _is_integer},
     "exited": {**_RESULT, "left": _is_pids, "programs": _is_texts},
     "stuck": {"seq": _is_integer, "pids": _is_pids},
@@ -363,7 +373,7 @@ REPORTS: Kinds = {
     "pong": {"n": _is_integer},
     "renewed": {"n": _is_integer, "late_ms": _is_integer},
     "waiting": {"what": _is_line},
-    **{kind: {**_OF_A_RUN[kind], "at_ms": _is_integer} for kind in _OF_A_RUN},
+    **{kind: {**_RUN_REPORTS[kind], "at_ms": _is_integer} for kind in _RUN_REPORTS},
     "released": {"term": _is_integer, "secret": _is_secret},
     "rejected": {"reason": _is_line},
 }
@@ -380,22 +390,22 @@ KEEPER_ORDERS: Kinds = {
 }
 """The fields of each order from the guard to a keeper.
 
-`run` is its only run, with the script's nice value. `until` says when the lease ends, in case the guard is stopped.
+`run` is its only run, with the hook's nice value. `until` says when the lease ends, in case the guard is stopped.
 """
 KEEPER_WAIT_MS = 100
-"""How long after the last known lease deadline a keeper ends the script by itself.
+"""How long after the last known lease deadline a keeper ends the hook by itself.
 
 A renewal by less needs no order, so there are only a few a second.
 """
 
 KEEPER_REPORTS: Kinds = {
-    **{kind: fields for kind, fields in _OF_A_RUN.items() if kind != "skipped"},
+    **{kind: fields for kind, fields in _RUN_REPORTS.items() if kind != "skipped"},
     "killing": {},
     "escaped": {},
 }
 """The fields of each report from a keeper to the guard.
 
-`killing` says that SIGKILL was sent. `escaped` comes before `ended` if a process of the script may be left that this
+`killing` says that SIGKILL was sent. `escaped` comes before `ended` if a process of the hook may be left that this
 system cannot end.
 """
 
@@ -416,7 +426,7 @@ def flaw(message: object, kinds: Kinds) -> str | None:
             return f"{kind} with {', '.join(sorted(unknown))[:80]}"
     wrong = [name for name, check in fields.items() if name in message and not check(message[name])]
     if not wrong and "office" in fields and message["event"] != "leader":
-        wrong = [name for name in _LEADERS_ALONE if message[name] is not None]
+        wrong = [name for name in _LEADER_ONLY_FIELDS if message[name] is not None]
     return f"{kind} with a wrong {', '.join(wrong)}" if wrong else None
 
 

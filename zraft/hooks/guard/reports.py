@@ -1,4 +1,8 @@
-"""Sends the guard's reports to its node, and writes them to a file once the node has died."""
+"""Sends the guard's reports to its node, and writes them to a file once the node has died.
+
+That file is the guard's *journal*, which the node's next process reads. It is not systemd's journal, to which a guard
+without a node also logs. Two more files store the secrets which prove that a script lease has ended.
+"""
 
 import json
 import os
@@ -21,7 +25,7 @@ UNBOUNDED = "hooks.unbounded"
 """File with the secret of the last lease that had no deadline."""
 _FACTS = ("reason", "exit_code", "signal", "duration_ms", "lines")
 PRINTED = ("output", "dropped")
-"""The reports about what a script prints."""
+"""The reports about what a hook prints."""
 _CLEANED = "cleaned"
 """Kind of the lines in the journal that are meant for the next guard, not for the node."""
 
@@ -34,7 +38,8 @@ class Reporter:
         """Boot id of the node process."""
         self._writer = writer
         self._path = journal
-        self._alone = False
+        self._is_orphaned = False
+        """Whether the node has died."""
         self._has_systemd = is_journal(2)
         self._run: dict[str, Any] = {}
         """Facts about the active run that its reports do not contain."""
@@ -46,7 +51,7 @@ class Reporter:
         self._secrets: dict[str, bytes] = {}
         """Contents of the files for secrets that are not written yet, by file name."""
         self._was_cleaned_up = False
-        """Kept for retries, since the node deletes the journal when the first script starts."""
+        """Kept for retries, since the node deletes the journal when the first hook starts."""
 
     def begin(self, order: RunOrder) -> None:
         """Remember the run that the next reports are about."""
@@ -61,8 +66,10 @@ class Reporter:
         if report["kind"] in TIMED:
             report = {**report, "at_ms": time.time_ns() // 1_000_000}
             if report["seq"] == self._run.get("seq") and self._run["event"] != CHECK:
-                self._note(self._run | report | {"last_line": self._last_line, "is_said": self._say(report)})
-        elif report["kind"] in PRINTED and self._alone:
+                self._add_to_journal(
+                    self._run | report | {"last_line": self._last_line, "is_said": self._log_to_systemd(report)}
+                )
+        elif report["kind"] in PRINTED and self._is_orphaned:
             self._hold(report)
         elif report["kind"] in DURING_A_RUN:
             report = self._with_time(report)
@@ -75,7 +82,7 @@ class Reporter:
     def show(self, term: int, secret: str) -> None:
         """Report that a lease has ended, and store the proof.
 
-        While scripts are paused, only this proof ends the wait of a leader.
+        While hooks are paused, only this proof ends the wait of a leader.
         """
         self._secrets[RELEASED] = json.dumps({"term": term, "secret": secret}).encode()
         self.put({"kind": "released", "term": term, "secret": secret})
@@ -89,10 +96,10 @@ class Reporter:
 
     def offer(self, report: dict[str, Any]) -> bool:
         """Send one of the `PRINTED` reports unless the backlog is too large; return whether it was accepted."""
-        if self._alone:
+        if self._is_orphaned:
             self._hold(report)
         # A node whose stop takes too long closes its orders, but still reads.
-        return self._writer.offer(self._with_time(report)) or self._alone
+        return self._writer.offer(self._with_time(report)) or self._is_orphaned
 
     def _with_time(self, report: dict[str, Any]) -> dict[str, Any]:
         """Add the time, except for a check: a node of 0.16 may start that guard after an upgrade, and would kill it."""
@@ -105,11 +112,13 @@ class Reporter:
         if self._run["event"] == CHECK:
             return
         self._last_line = report.get("line", "").strip() or self._last_line
-        self._held.add(self._run | report | {"printed_ms": time.time_ns() // 1_000_000, "is_said": self._say(report)})
+        self._held.add(
+            self._run | report | {"printed_ms": time.time_ns() // 1_000_000, "is_said": self._log_to_systemd(report)}
+        )
 
-    def _say(self, report: dict[str, Any]) -> bool:
+    def _log_to_systemd(self, report: dict[str, Any]) -> bool:
         """Log a report to systemd's journal if the node is dead and logged there; return whether it was logged."""
-        if not (self._alone and self._has_systemd and self._run):
+        if not (self._is_orphaned and self._has_systemd and self._run):
             return False
         who = f"hook {self._run['event']} #{report['seq']}"
         facts = ", ".join(f"{name.replace('_', ' ')} {report[name]}" for name in _FACTS if report.get(name) is not None)
@@ -117,15 +126,15 @@ class Reporter:
             f"{who} | {report['line']}" if "line" in report else f"{who} {report['kind']}: {facts}".removesuffix(": ")
         )
         level = "ERROR" if report["kind"] == "failed" or report.get("exit_code") else "INFO"
-        return _tell(with_level(level, f"{level:<7} guard, without its node: {text}"))
+        return _write_to_stderr(with_level(level, f"{level:<7} guard, without its node: {text}"))
 
     def continue_alone(self) -> None:
         """Write the following reports to the journal too, because the node has died."""
-        self._alone = True
+        self._is_orphaned = True
 
     def cleaned(self) -> None:
-        """Record in the journal that a cleanup script has ended."""
-        self._note({"kind": _CLEANED})
+        """Record in the journal that a cleanup hook has ended."""
+        self._add_to_journal({"kind": _CLEANED})
 
     def was_cleaned_up(self) -> bool:
         """Return whether the previous guard has cleaned up alone, after this node had read the journal."""
@@ -133,12 +142,12 @@ class Reporter:
             self._was_cleaned_up |= any(json.loads(line)["kind"] == _CLEANED for line in file)
         return self._was_cleaned_up
 
-    def _note(self, line: dict[str, Any]) -> None:
-        if self._alone:
+    def _add_to_journal(self, line: dict[str, Any]) -> None:
+        if self._is_orphaned:
             self._lines.append(as_line(line))
 
     def write_output(self) -> None:
-        """Write what the scripts have printed without the node. This may block, so no script may be left to end."""
+        """Write what the hooks have printed without the node. This may block, so no hook may be left to end."""
         self._lines += self._held.take()
         self.write_journal()
 
@@ -170,11 +179,11 @@ def _write(path: str, data: bytes, how: int, *, is_durable: bool = False) -> Non
             finally:
                 os.close(fd)
     except OSError as error:
-        # Standard error is the only place left for this error. Running the scripts has priority.
-        _tell(f"{path}: {error.strerror}\n")
+        # Standard error is the only place left for this error. Running the hooks has priority.
+        _write_to_stderr(f"{path}: {error.strerror}\n")
 
 
-def _tell(text: str) -> bool:
+def _write_to_stderr(text: str) -> bool:
     """Write to standard error unless that would block; return whether it was written."""
     with suppress(OSError):
         return bool(select.select([], [2], [], 0)[1] and os.write(2, text.encode(errors="backslashreplace")))

@@ -1,6 +1,6 @@
-"""One run of one script, from its start until no process of it is left. Used by the keeper.
+"""One run of one hook, from its start until no process of it is left. Used by the keeper.
 
-The script leads its own session and process group. The keeper is a subreaper: all processes that the script leaves
+The hook leads its own session and process group. The keeper is a subreaper: all processes that the hook leaves
 behind, in any group or session, stay descendants of the keeper. So the run has ended when the keeper has no children,
 and the processes to kill are its descendants. If a hook has exited but descendants are left, the run continues. Its
 timeout still applies, unless it is the leader hook and has exited with 0, since that hook may start a daemon. If the
@@ -9,9 +9,9 @@ are ended whenever it exits. The exception is a daemon that puts itself into the
 `zraft.hooks.deciding.restart_policy`.
 
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
-cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the script has inherited.
+cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the hook has inherited.
 
-`output` limits what the script prints. After each read of a pipe, there is a pause. The holder of floating IPs
+`output` limits what the hook prints. After each read of a pipe, there is a pause. The holder of floating IPs
 reports on a channel of its own, which has no such limit.
 """
 
@@ -34,7 +34,7 @@ DRAIN_BYTES_MAX = 1 << 20
 TELL_DROPPED_MS = 1_000.0
 """How often the number of dropped lines is reported."""
 PAUSE_MS = 10.0
-"""Pause after each read of a pipe. A pipe holds 64 KiB, so a script can still print 6 MB a second."""
+"""Pause after each read of a pipe. A pipe holds 64 KiB, so a hook can still print 6 MB a second."""
 HELD_LINES_MS = 50.0
 """How often lines that the rate limit has held back are tried again."""
 PROGRAMS_EVERY_MS = 1_000.0
@@ -42,7 +42,7 @@ PROGRAMS_EVERY_MS = 1_000.0
 
 
 class Run:
-    """A script that runs, or that is being ended.
+    """A hook that runs, or that is being ended.
 
     `order` is a `run` order as in `protocol.KEEPER_ORDERS`. The run registers its pipes with `poll`, and removes them.
     Raises OSError if the process or its pipes cannot be created.
@@ -51,11 +51,11 @@ class Run:
     def __init__(self, order: dict[str, Any], writer: Writer, poll: select.poll) -> None:
         self.seq: int = order["seq"]
         self.reason: str | None = None
-        """Why the script is being ended; None while it may run."""
+        """Why the hook is being ended; None while it may run."""
         self.deadline_ms: int | None = None
-        """When the lease ends; None if it has no end. The guard ends the script then, unless it is stopped."""
+        """When the lease ends; None if it has no end. The guard ends the hook then, unless it is stopped."""
         self._late_ms = 0
-        """How long after the deadline the keeper has ended the script by itself."""
+        """How long after the deadline the keeper has ended the hook by itself."""
         self._grace_ms: int = order["grace_ms"]
         self._is_service: bool = order.get("is_service", False)
         self._daemon_within_ms: float = order.get("daemon_within_ms", inf)  # A node of version 0.15 sets no limit.
@@ -72,30 +72,30 @@ class Run:
         self._tree = ProcessTree(spawned.pid, stop_signal, SignalTo.of(order), watches_daemon=watches_daemon)
         self._timeout_at = None if order["timeout_ms"] is None else self._tree.started_ms + order["timeout_ms"]
         self._start_pipe: int | None = spawned.failure
-        """The pipe for an exec error; open until it is known whether the script could be started."""
+        """The pipe for an exec error; open until it is known whether the hook could be started."""
         self._start_data = b""
         self._failure = b""
-        """Why the script could not be started."""
+        """Why the hook could not be started."""
         self._streams = {spawned.stdout: "stdout", spawned.stderr: "stderr"}
-        """Open output pipes of the script."""
+        """Open output pipes of the hook."""
         self._output = Output(self._tree.started_ms)
-        self._tell_dropped_at = 0.0
+        self._report_dropped_at = 0.0
         """When the number of dropped lines may be reported next."""
         self._paused: dict[int, float] = {}
         """Output pipes that are not read now, and when they will be read again."""
         self._left_at: float | None = None
-        """When to report the remaining processes of an exited script."""
+        """When to report the remaining processes of an exited hook."""
         self._programs: list[str] | None = None
         """The names of those processes, as they were last reported."""
         self._tether = spawned.tether
         self._was_stuck = False
         self._has_killed_leftovers = False
-        """Whether SIGKILL was needed after the script itself had exited."""
+        """Whether SIGKILL was needed after the hook itself had exited."""
         self._channel = spawned.channel
-        self._is_holder = spawned.channel is not None
+        self._is_holder = spawned.channel is not None  # Whether the hook is zraft-floating-ip, the address holder.
         self._has_lost_address = False
         self._decoder = Decoder(HOLDER_REPORTS)
-        self._of_holder: list[Message] = []
+        self._holder_reports: list[Message] = []
         """Reports from the channel that wait for the output which was printed before them."""
         for descriptor in (spawned.failure, *self._streams, self._channel):
             if descriptor is not None:
@@ -110,7 +110,7 @@ class Run:
             None if tree_ms == inf else tree_ms,
             None if self.reason else self._timeout_at,
             None if self._watched_deadline_ms is None else self._watched_deadline_ms + KEEPER_WAIT_MS,
-            self._tell_dropped_at if self._output.dropped else None,
+            self._report_dropped_at if self._output.dropped else None,
             boot_ms() + HELD_LINES_MS if self._output.is_waiting else None,
             *self._paused.values(),
         ]
@@ -138,7 +138,7 @@ class Run:
                 self._poll.modify(descriptor, 0)
 
     def end(self, reason: str, grace_ms: int) -> None:
-        """End the script: its stop signal now, SIGKILL after the grace period.
+        """End the hook: its stop signal now, SIGKILL after the grace period.
 
         If called again, the earliest SIGKILL applies, and the first reason other than `FINISH`.
         """
@@ -151,7 +151,7 @@ class Run:
         self._set_reason(reason)
 
     def kill(self, reason: str) -> None:
-        """Kill the script now."""
+        """Kill the hook now."""
         self._tree.kill_at(boot_ms())
         self._lingers_until = None
         self._set_reason(reason)
@@ -177,13 +177,13 @@ class Run:
         if self._tree.is_killed and not was_killed:
             self._has_killed_leftovers = self._tree.exit is not None
             self._writer.put({"kind": "killing"})
-        if self._of_holder:
+        if self._holder_reports:
             self._catch_up()
         if self._left_at is not None and now_ms >= self._left_at:
             self._report_leftovers()
         self._pass_on(self._output.take(now_ms))
-        if self._output.dropped and now_ms >= self._tell_dropped_at:
-            self._tell_dropped_at = now_ms + TELL_DROPPED_MS
+        if self._output.dropped and now_ms >= self._report_dropped_at:
+            self._report_dropped_at = now_ms + TELL_DROPPED_MS
             if self._writer.offer({"kind": "dropped", "seq": self.seq, "lines": self._output.dropped}):
                 self._output.dropped = 0
         for descriptor in [each for each, until in self._paused.items() if now_ms >= until]:
@@ -197,6 +197,7 @@ class Run:
         return not self._tree.is_gone
 
     def _exited(self, ended: Exit) -> None:
+        """Handle the exit of the hook's main process: decide what becomes of the processes that it has left."""
         self._left_at = boot_ms() + LEFT_AFTER_MS
         if self._is_leader_hook and ended.code == 0:
             self._timeout_at = None
@@ -213,7 +214,7 @@ class Run:
             self.end("fault", self._grace_ms)
 
     def _report_leftovers(self) -> None:
-        """Report that the script itself has exited, after its last lines."""
+        """Report that the hook itself has exited, after its last lines."""
         self._left_at = None
         names = {}
         if self._names_programs and self.reason is None:
@@ -229,7 +230,7 @@ class Run:
         self._writer.put({"kind": "exited", "seq": self.seq, **self._result(), "left": self._tree.pids(), **names})
 
     def finish(self) -> None:
-        """Report the end of the run. No process of the script is left."""
+        """Report the end of the run. No process of the hook is left."""
         if self._start_pipe is not None:
             self._read_start()
         for descriptor in tuple(self._streams):
@@ -257,7 +258,7 @@ class Run:
             self._writer.put({"kind": "ended", "seq": self.seq, **result, "reason": reason, "late_ms": self._late_ms})
 
     def _has_escaped(self) -> bool:
-        """Return whether a process may be left although the group of the script is empty, or was given up."""
+        """Return whether a process may be left although the group of the hook is empty, or was given up."""
         if self._tether is None:
             return False
         try:
@@ -277,18 +278,19 @@ class Run:
     # Output
 
     def _catch_up(self) -> None:
-        """Pass on the last lines that have been printed, and then what the holder has reported."""
+        """Pass on the last lines that have been printed, and then what the address holder has reported."""
         if self._start_pipe is not None:
             self._read_start()
         self._read_channel()
         for descriptor in tuple(self._streams):
             self._read_stream(descriptor)
         self._pass_on_last_lines()
-        for report in self._of_holder:
+        for report in self._holder_reports:
             self._writer.put(report)
-        self._of_holder.clear()
+        self._holder_reports.clear()
 
     def _read_channel(self) -> None:
+        """Read the address holder's reports. Most wait for `_catch_up`, so that they follow the earlier output."""
         if self._channel is None:
             return
         try:
@@ -299,7 +301,7 @@ class Run:
             self._close(self._channel)
             self._channel = None
         messages, mistakes = self._decoder.feed(data)
-        if mistakes:  # The holder may be of a later version.
+        if mistakes:  # The address holder may be of a later version.
             self._pass_on([("guard", Line(f"(a report of zraft-floating-ip is ignored: {mistakes[0]})", 0))])
         for message in messages:
             line = Line(message.pop("line"), 0)
@@ -310,9 +312,10 @@ class Run:
                 self._has_lost_address = True
                 self._writer.put(self._line_report("stderr", line))
             else:
-                self._of_holder.append(report)
+                self._holder_reports.append(report)
 
     def _read_start(self) -> None:
+        """Read from the start pipe. Once it has closed without an error message, report that the hook has started."""
         assert self._start_pipe is not None
         try:
             while data := os.read(self._start_pipe, READ_BYTES):
@@ -365,7 +368,7 @@ class Run:
         while taken < DRAIN_BYTES_MAX and (count := self._read_stream(descriptor)):
             taken += count
         if descriptor in self._streams:
-            # No process of the script is left, but another one holds the pipe open. The keeper does not wait for it.
+            # No process of the hook is left, but another one holds the pipe open. The keeper does not wait for it.
             self._feed(descriptor, b"")
 
     def _close(self, descriptor: int) -> None:

@@ -1,9 +1,11 @@
-"""The guard's queue: decides which script runs, when it is ended, and when a script lease is released. No I/O.
+"""The guard's queue: decides which hook runs, when it is ended, and when a script lease is released. No I/O.
 
 Orders of the node, ends of runs and time go in; actions come out. `executor` carries the actions out with processes,
 and the simulator in virtual time. After each event, the caller carries out `RunQueue.take_actions`.
 
-One script runs at a time, and one run waits at most. `script_lease` tracks the leases, and the cleanup after them.
+One hook runs at a time, and one run waits at most. `script_lease` tracks the leases, and the cleanup after them.
+
+A *cleanup hook* is the follower hook or the stop hook. A *notification* is a run of `candidate` or `leader_changed`.
 """
 
 from typing import NamedTuple
@@ -15,13 +17,13 @@ _ROLE_EVENTS = ("leader", *CLEANERS)
 """Events for a role of the node: a run for one of them ends an earlier lease.
 The others, such as `candidate` and `leader_changed`, leave the lease alone."""
 NOTIFICATION_MS = 500.0
-"""How long a `candidate` or `leader_changed` script may go on while a role's script waits. Most finish earlier."""
+"""How long a `candidate` or `leader_changed` hook may go on while a role's hook waits. Most finish earlier."""
 ORPHAN_GRACE_MS_MAX = 4_000
-"""Longest grace period of a ``leader`` script after the node has died, since no other process controls it then."""
+"""Longest grace period of a leader hook after the node has died, since no other process controls it then."""
 CLEANUP_RETRY_MS = 250.0
-"""Delay before retrying a cleanup script for which no process could be created."""
+"""Delay before retrying a cleanup hook for which no process could be created."""
 INTERRUPTIONS_MAX = 10
-"""How often an interrupted cleanup script is tried before the cause counts as permanent. The backoff totals 11 s."""
+"""How often an interrupted cleanup hook is tried before the cause counts as permanent. The backoff totals 11 s."""
 
 
 class RunEnd(NamedTuple):
@@ -29,27 +31,27 @@ class RunEnd(NamedTuple):
 
     exit_code: int | None = None
     is_done: bool = False
-    """The script has exited without being ended."""
+    """The hook has exited without being ended."""
     has_exited: bool = False
-    """The script has exited by itself, even if processes of it were ended later."""
+    """The hook has exited by itself, even if processes of it were ended later."""
     has_failed: bool = False
-    """The script could not be started."""
+    """The hook could not be started."""
     lacked: str | None = None
-    """Why the script could not be started, if a later attempt may succeed."""
+    """Why the hook could not be started, if a later attempt may succeed."""
     was_interrupted: bool = False
-    """Its keeper has died, or a foreign SIGKILL has hit the script."""
+    """Its keeper has died, or a foreign SIGKILL has hit the hook."""
     has_escaped: bool = False
-    """The script may have left a process that cannot be killed."""
+    """The hook may have left a process that cannot be killed."""
 
 
 class Start(NamedTuple):
-    """Start a script, and call `RunQueue.ended` when nothing of it is left."""
+    """Start a hook, and call `RunQueue.ended` when nothing of it is left."""
 
     order: RunOrder
 
 
 class End(NamedTuple):
-    """Send SIGTERM to the active script, and SIGKILL after the grace period.
+    """Send SIGTERM to the active hook, and SIGKILL after the grace period.
 
     If this is repeated, the earliest SIGKILL applies, and the first reason other than `FINISH`.
     """
@@ -61,7 +63,7 @@ class End(NamedTuple):
 
 
 class SetDeadline(NamedTuple):
-    """Tell the keeper of the active script when its lease ends."""
+    """Tell the keeper of the active hook when its lease ends."""
 
     deadline_ms: int | None
 
@@ -93,7 +95,7 @@ Action = Start | End | SetDeadline | Skip | Finish | PutOff | Release
 
 
 class RunQueue:
-    """Runs the scripts that the node orders, one after the other."""
+    """Runs the hooks that the node orders, one after the other."""
 
     def __init__(self) -> None:
         self.leases = GuardLeases()
@@ -101,15 +103,15 @@ class RunQueue:
         self.closed = False
         """No further order is accepted. The guard exits once nothing runs or waits."""
         self.active: RunOrder | None = None
-        """The run whose script runs, or has left processes."""
+        """The run whose hook runs, or has left processes."""
         self.waiting: RunOrder | None = None
         """The newest `run` order that is not started yet."""
         self._notification_until: float | None = None
-        """When to end the active notification script, because another run waits."""
-        self._owed: RunOrder | None = None
-        """The order of a cleanup script to retry until it starts, after a transient error such as lack of memory."""
-        self._owed_at = 0.0
-        """When to retry the cleanup script that could not start."""
+        """When to end the active notification hook, because another run waits."""
+        self._unstarted_cleanup: RunOrder | None = None
+        """The order of a cleanup hook to retry until it starts, after a transient error such as lack of memory."""
+        self._cleanup_retry_at = 0.0
+        """When to retry the cleanup hook that could not start."""
         self._interruptions = 0
         """How many attempts at the present cleanup were interrupted."""
         self._actions: list[Action] = []
@@ -123,7 +125,9 @@ class RunQueue:
     @property
     def idle(self) -> bool:
         """Whether no run is active, waiting or due."""
-        return not (self.active or self.waiting or self._owed or self.leases.cleanup_is_due or self._own_retry)
+        return not (
+            self.active or self.waiting or self._unstarted_cleanup or self.leases.cleanup_is_due or self._own_retry
+        )
 
     @property
     def stopping_term(self) -> int | None:
@@ -141,7 +145,7 @@ class RunQueue:
     @property
     def _own_retry(self) -> FailedCleanup | None:
         """The failed cleanup that the guard repeats next, because its node orders no more runs."""
-        return self.leases.failed_cleanup if self.closed and not (self.active or self._owed) else None
+        return self.leases.failed_cleanup if self.closed and not (self.active or self._unstarted_cleanup) else None
 
     @property
     def _active_event(self) -> str | None:
@@ -152,7 +156,7 @@ class RunQueue:
         moments = [
             None if self.leases.failed_cleanup is None else self.leases.failed_cleanup.until_ms,
             None if self._own_retry is None else self._own_retry.retry_at,
-            None if self._owed is None or self.active is not None else self._owed_at,
+            None if self._unstarted_cleanup is None or self.active is not None else self._cleanup_retry_at,
             self._notification_until,
         ]
         return min((moment for moment in moments if moment is not None), default=None)
@@ -180,11 +184,13 @@ class RunQueue:
         if self.waiting is not None:
             self._skip(self.waiting, "newer")
         self.waiting = order
-        self._owed = None if order["event"] in CLEANERS else self._owed  # One cleanup is enough.
+        self._unstarted_cleanup = (
+            None if order["event"] in CLEANERS else self._unstarted_cleanup
+        )  # One cleanup is enough.
         if is_role_event and self._active_event == "leader":
             self._end("replaced")
         elif is_role_event and self.active is not None and self._notification_until is None:
-            # The handover time does not allow for notification scripts before a cleanup.
+            # The handover time does not allow for notification hooks before a cleanup.
             self._notification_until = now_ms + (NOTIFICATION_MS if order["follows"] is None else 0)
         self.expire(now_ms)
 
@@ -205,7 +211,7 @@ class RunQueue:
             self._actions.append(End(FINISH, grace_ms, 0))
 
     def end_leader(self, reason: str) -> None:
-        """Close the lease, and end its script."""
+        """Close the lease, and end its hook."""
         self.leases.close()
         if self.waiting is not None and self.waiting["event"] == "leader":
             self._skip(self.waiting, reason)
@@ -214,16 +220,16 @@ class RunQueue:
             self._end(reason)
 
     def stop(self, now_ms: float) -> None:
-        """Accept no further orders, and end notification scripts soon. A second call ends every script."""
+        """Accept no further orders, and end notification hooks soon. A second call ends every hook."""
         self.end_leader("stop")
         if self._active_event not in (None, *_ROLE_EVENTS) and self._notification_until is None:
             self._notification_until = now_ms + NOTIFICATION_MS
         if self.closed:
             self.leases.cancel_cleanup()
-            for order in (self._owed, self.waiting):
+            for order in (self._unstarted_cleanup, self.waiting):
                 if order is not None:
                     self._skip(order, "stop")
-            self._owed = None
+            self._unstarted_cleanup = None
             self.waiting = None
             self._end("stop")
         self.closed = True
@@ -233,7 +239,7 @@ class RunQueue:
     def orphan(self) -> None:
         """Continue without the node: drop the waiting run, and let the cleanup that is due start.
 
-        The active script is ended, unless it cleans up.
+        The active hook is ended, unless it cleans up.
         """
         self.closed = True
         self.waiting = None
@@ -241,19 +247,19 @@ class RunQueue:
         self._end_unless_cleanup("node_died", ORPHAN_GRACE_MS_MAX)
 
     def abandon(self) -> RunOrder | None:
-        """Return the order of the cleanup still due after all scripts were killed, if any. Invalidates the queue."""
+        """Return the order of the cleanup still due after all hooks were killed, if any. Invalidates the queue."""
         self.leases.orphan()
         unfinished = self.active if self._active_event in CLEANERS else None
-        return self.leases.take_afterwards() if self.leases.cleanup_is_due else self._owed or unfinished
+        return self.leases.take_afterwards() if self.leases.cleanup_is_due else self._unstarted_cleanup or unfinished
 
     def inherit(self, order: RunOrder) -> None:
-        """Queue the cleanup script that a dead guard did not finish."""
-        self._owed = order
+        """Queue the cleanup hook that a dead guard did not finish."""
+        self._unstarted_cleanup = order
 
     # Time
 
     def expire(self, now_ms: float) -> None:
-        """Close the lease if its deadline has passed, and end its script or drop its waiting run."""
+        """Close the lease if its deadline has passed, and end its hook or drop its waiting run."""
         late_ms = self.leases.expired(now_ms)
         lease = self.leases.current
         if late_ms is None or lease is None:
@@ -265,13 +271,13 @@ class RunQueue:
         self._end_unless_cleanup("deadline", late_ms=int(late_ms))
 
     def tick(self, now_ms: float) -> None:
-        """End the waits for a failed cleanup and for a notification script, if their time is over."""
+        """End the waits for a failed cleanup and for a notification hook, if their time is over."""
         self.leases.give_up_retries(now_ms)
         if self._notification_until is not None and now_ms >= self._notification_until:
             self._notification_until = None
             self._end_unless_cleanup("replaced")
 
-    # Scripts. Until the caller has the lock of the node, a script of another guard may run.
+    # Hooks. Until the caller has the lock of the node, a hook of another guard may run.
 
     def release(self) -> None:
         """Release the leases that have ended. The caller must have the lock."""
@@ -294,8 +300,10 @@ class RunQueue:
             self._pass_deadline_on(self.leases.current)
 
     def _take_next(self, now_ms: float) -> RunOrder | None:
-        if self._owed is not None:
-            order, self._owed = (self._owed, None) if now_ms >= self._owed_at else (None, self._owed)
+        if self._unstarted_cleanup is not None:  # Nothing else may start before it, even while it waits for its retry.
+            order, self._unstarted_cleanup = (
+                (self._unstarted_cleanup, None) if now_ms >= self._cleanup_retry_at else (None, self._unstarted_cleanup)
+            )
             return order
         if self.leases.cleanup_is_due:
             return self.leases.take_afterwards()
@@ -316,8 +324,11 @@ class RunQueue:
         undoes_something = order["env"].get("ZRAFT_REASON") != "startup"
         may_repeat = undoes_something and end.was_interrupted and self._interruptions < INTERRUPTIONS_MAX
         why = "it was killed, or its keeper has ended" if may_repeat else end.lacked
-        if why is not None and order["event"] in CLEANERS:  # What a `leader` script has done must be undone.
-            self._owed, self._owed_at = order, now_ms + CLEANUP_RETRY_MS * max(1, self._interruptions)
+        if why is not None and order["event"] in CLEANERS:  # What a leader hook has done must be undone.
+            self._unstarted_cleanup, self._cleanup_retry_at = (
+                order,
+                now_ms + CLEANUP_RETRY_MS * max(1, self._interruptions),
+            )
             self.leases.failed(order["seq"])  # So the node may order it again meanwhile.
             self._actions.append(PutOff(why))
             return
@@ -340,7 +351,7 @@ class RunQueue:
             self._end(reason, grace_ms_max, late_ms)
 
     def _end(self, reason: str, grace_ms_max: int | None = None, late_ms: int = 0) -> None:
-        """End the active script, if any. A delay shortens the grace period: the next leader does not wait longer."""
+        """End the active hook, if any. A delay shortens the grace period: the next leader does not wait longer."""
         if self.active is not None:
             grace_ms = self.active["grace_ms"] if grace_ms_max is None else min(self.active["grace_ms"], grace_ms_max)
             self._actions.append(End(reason, max(0, grace_ms - late_ms), late_ms))

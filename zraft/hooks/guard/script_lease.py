@@ -1,14 +1,14 @@
 """The script leases of the guard: their deadlines and secrets, and the cleanup that must run after them. No I/O.
 
-The order of a `leader` run opens a lease. The node closes it by another order (`leader`, a cleanup script, `end` or
-`stop`). It also closes when its deadline passes or the node dies, but not when the script exits. A closed lease has
-ended when no process of a `leader` script is left. If the effects of the script outlast it (`lasting`), a cleanup
-script must have ended too. Only then is its secret published. Leases end in order: an older lease that has not ended
+The order of a `leader` run opens a lease. The node closes it by another order (`leader`, a cleanup hook, `end` or
+`stop`). It also closes when its deadline passes or the node dies, but not when the hook exits. A closed lease has
+ended when no process of a leader hook is left. If the effects of the hook outlast it (`lasting`), a cleanup
+hook must have ended too. Only then is its secret published. Leases end in order: an older lease that has not ended
 holds back a newer one, because the secret of the newer one would stand for both. If a process has escaped, on a system
 that knows only process groups, the secret is never published, and the next leader waits until the lease has expired.
 
-`afterwards`, the order for a cleanup, is pending from the start of the `leader` script until any cleanup script has
-been started. It also stays pending while the `leader` script is tried again, and if that fails. The guard runs it by
+`afterwards`, the order for a cleanup, is pending from the start of the leader hook until any cleanup hook has
+been started. It also stays pending while the leader hook is tried again, and if that fails. The guard runs it by
 itself when the deadline has passed or the node has died.
 
 A cleanup that exits with an error has undone nothing for certain. If it is to be repeated, the lease waits for a retry
@@ -22,18 +22,18 @@ succeeded, however long that takes, and never if the guard exits before.
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 
 CLEANERS = ("follower", "stop")
-"""The events whose script cleans up after `leader`."""
+"""The events of the cleanup hooks, which undo a run of the leader hook."""
 RETRY_FIRST_MS = 250
 RETRY_DOUBLINGS_MAX = 7
 
 
 def retry_delay_ms(failures: int) -> int:
-    """Return the backoff after so many failures in a row of a `follower` or `leader_changed` script: up to 32 s."""
+    """Return the backoff after so many failures in a row of a `follower` or `leader_changed` hook: up to 32 s."""
     return RETRY_FIRST_MS << min(failures - 1, RETRY_DOUBLINGS_MAX)
 
 
 class FailedCleanup:
-    """A cleanup script that has failed, while a lease waits for its retries."""
+    """A cleanup hook that has failed, while a lease waits for its retries."""
 
     def __init__(self, order: RunOrder, now_ms: float) -> None:
         self.order = order
@@ -41,7 +41,7 @@ class FailedCleanup:
         """When the lease stops waiting."""
         self.failures = 0
         self.retry_at = now_ms
-        """When a guard without its node repeats the script."""
+        """When a guard without its node repeats the hook."""
 
 
 class GuardLease:
@@ -58,7 +58,7 @@ class GuardLease:
         self.open = True
         """The node may still hold the lease. Once False, it stays False."""
         self.is_retry = False
-        """The script has run before under this lease, and no cleanup has followed."""
+        """The hook has run before under this lease, and no cleanup has followed."""
 
 
 class GuardLeases:
@@ -70,26 +70,26 @@ class GuardLeases:
         self.published: GuardLease | None = None
         """The newest lease whose end was announced, by publishing its secret."""
         self.failed_cleanup: FailedCleanup | None = None
-        self._held: list[GuardLease] = []
+        self._unpublished: list[GuardLease] = []
         """The leases whose end is not announced yet, oldest first. The newest run of a term stands for all of it."""
         self._uncleaned: set[int] = set()
-        """Numbers of the first and the last run with lasting effects that no script has cleaned up after."""
+        """Numbers of the first and the last run with lasting effects that no hook has cleaned up after."""
         self._unstopped: set[int] = set()
-        """The same for runs with `needs_clean_stop`, which only a cleanup that succeeds removes."""
+        """Like `_uncleaned`, for runs with `needs_clean_stop`. Only a cleanup that succeeds removes them."""
         self._escaped_term = 0
-        """The newest term whose script may have left a process that cannot be ended."""
+        """The newest term whose hook may have left a process that cannot be ended."""
         self._was_cut_short = False
-        """The last cleanup script was killed before it had finished."""
+        """The last cleanup hook was killed before it had finished."""
         self._pending: GuardLease | None = None
-        """The lease whose cleanup script (`afterwards`) has not been started yet."""
+        """The lease whose cleanup hook (`afterwards`) has not been started yet."""
         self._reason: str | None = None
-        """Why the guard must run the cleanup script now; None while the cleanup is only pending."""
+        """Why the guard must run the cleanup hook now; None while the cleanup is only pending."""
         self._newest_closed_term = 0
         """The newest term whose lease was closed by the guard. It never opens again."""
-        self._done: int | None = None
-        """The number of the `leader` run whose cleanup script the guard has started by itself."""
-        self._done_by: int | None = None
-        """The run number of the cleanup script that the guard has started by itself."""
+        self._cleaned_up_seq: int | None = None
+        """The number of the `leader` run whose cleanup hook the guard has started by itself."""
+        self._own_cleanup_seq: int | None = None
+        """The run number of the cleanup hook that the guard has started by itself."""
 
     # Orders of the node
 
@@ -99,8 +99,10 @@ class GuardLeases:
         self.current = GuardLease(order)
         self.failed_cleanup = None
         if (claim := self.current.claim) is not None:
-            self._held = [each for each in self._held if each.claim and each.claim["term"] != claim["term"]]
-            self._held.append(self.current)
+            self._unpublished = [
+                each for each in self._unpublished if each.claim and each.claim["term"] != claim["term"]
+            ]
+            self._unpublished.append(self.current)
         if self._pending is not None and self._reason is None:
             self.current.is_retry, self._pending = True, self.current
 
@@ -114,7 +116,7 @@ class GuardLeases:
         return self.current
 
     def close(self, reason: str | None = None) -> None:
-        """Close the open lease, if there is one. With a reason, its cleanup script becomes due."""
+        """Close the open lease, if there is one. With a reason, its cleanup hook becomes due."""
         if self.current is not None and self.current.open:
             self.current.open = False
             if reason is not None and self.current.claim is not None:
@@ -136,7 +138,7 @@ class GuardLeases:
 
     def has_cleaned_up(self, follows: int | None) -> bool:
         """Return whether the guard has started the cleanup after the `leader` run `follows` by itself."""
-        return follows is not None and follows == self._done
+        return follows is not None and follows == self._cleaned_up_seq
 
     def cancel_afterwards(self, follows: int | None) -> None:
         """Cancel the automatic cleanup of the `leader` run `follows`, because the node has ordered one itself."""
@@ -148,10 +150,10 @@ class GuardLeases:
         self.failed_cleanup = None
         self._set_pending(None)
 
-    # Events of the scripts
+    # Events of the hooks
 
     def started(self, order: RunOrder) -> None:
-        """Record that a script is being started: a `leader` run makes a cleanup pending, and a cleanup clears that."""
+        """Record that a hook is being started: a `leader` run makes a cleanup pending, and a cleanup clears that."""
         if self.current is not None and order["seq"] == self.current.seq:
             if self.current.afterwards is not None:
                 self._set_pending(self.current)
@@ -165,16 +167,16 @@ class GuardLeases:
             self._was_cut_short = False  # This cleanup has only started.
 
     def failed(self, seq: int) -> None:
-        """Record that a script could not be started. It has no effects, unless it had run before."""
+        """Record that a hook could not be started. It has no effects, unless it had run before."""
         self._uncleaned.discard(seq)
         self._unstopped.discard(seq)
-        if seq == self._done_by:
-            self._done = None  # The node may order this cleanup again.
+        if seq == self._own_cleanup_seq:
+            self._cleaned_up_seq = None  # The node may order this cleanup again.
         if self._pending is not None and self._pending.seq == seq and not self._pending.is_retry:
             self._set_pending(None)
 
     def exited(self, seq: int) -> None:
-        """Record that a `leader` script without a mode has exited by itself, so that its effects need a cleanup."""
+        """Record that a leader hook without a mode has exited by itself, so that its effects need a cleanup."""
         self._await_cleanup(seq)
         self._was_cut_short = False
 
@@ -183,9 +185,9 @@ class GuardLeases:
         self._uncleaned = {min(self._uncleaned, default=seq), seq}
 
     def expect_no_cleanup(self) -> None:
-        """Let a closed lease end without a cleanup, if its `leader` script has no mode and no `follower` script.
+        """Let a closed lease end without a cleanup, if its leader hook has no mode and no follower hook.
 
-        Called when no script runs or waits, so that the lease does not wait for a `stop` script that is not due.
+        Called when no hook runs or waits, so that the lease does not wait for a stop hook that is not due.
         """
         lease = self.current
         if lease is None or lease.open or lease.claim is None or self._was_cut_short:
@@ -194,21 +196,21 @@ class GuardLeases:
             self._uncleaned.clear()
 
     def escaped(self, order: RunOrder) -> None:
-        """Record that a `leader` script may have left a process that cannot be ended."""
+        """Record that a leader hook may have left a process that cannot be ended."""
         if order["office"] is not None:
             self._escaped_term = order["office"]["term"]
 
     def ended(self, event: str, *, by_itself: bool = True) -> None:
-        """Record that no process of a script is left. A cleanup script has cleaned up after all earlier runs.
+        """Record that no process of a hook is left. A cleanup hook has cleaned up after all earlier runs.
 
-        The effects of a killed cleanup script are unknown. Then no secret is published, and the next leader waits for
-        the whole handover time. If the lease has no deadline, because scripts were paused, that wait would never end,
+        The effects of a killed cleanup hook are unknown. Then no secret is published, and the next leader waits for
+        the whole handover time. If the lease has no deadline, because hooks were paused, that wait would never end,
         so the cleanup counts as complete.
         """
-        has_end = self.current is None or self.current.deadline_ms is not None
+        has_deadline = self.current is None or self.current.deadline_ms is not None
         if event in CLEANERS:
             self._was_cut_short = not by_itself
-        if event in CLEANERS and (by_itself or not has_end):
+        if event in CLEANERS and (by_itself or not has_deadline):
             self._uncleaned.clear()
             self.failed_cleanup = None
 
@@ -243,7 +245,7 @@ class GuardLeases:
 
     @property
     def cleanup_is_due(self) -> bool:
-        """Whether the guard must run the cleanup script by itself now."""
+        """Whether the guard must run the cleanup hook by itself now."""
         return self._pending is not None and self._reason is not None
 
     def take_afterwards(self) -> RunOrder:
@@ -252,7 +254,7 @@ class GuardLeases:
         assert self._reason is not None, "the cleanup is not due"
         order = self._pending.afterwards
         reason = self._reason
-        self._done, self._done_by = self._pending.seq, order["seq"]
+        self._cleaned_up_seq, self._own_cleanup_seq = self._pending.seq, order["seq"]
         self._set_pending(None)
         return {**order, "env": {**order["env"], "ZRAFT_REASON": reason}}
 
@@ -267,14 +269,14 @@ class GuardLeases:
     @property
     def has_unpublished(self) -> bool:
         """Whether there is a lease whose end is not announced yet."""
-        return bool(self._held)
+        return bool(self._unpublished)
 
     def over(self, leader_runs: bool) -> list[GuardLease]:
         """Return the leases that have ended since the last call, one per term, oldest first."""
-        if leader_runs or self._uncleaned or self._unstopped or any(lease.open for lease in self._held):
+        if leader_runs or self._uncleaned or self._unstopped or any(lease.open for lease in self._unpublished):
             return []
-        terms = {lease.claim["term"]: lease for lease in self._held if lease.claim is not None}
-        self._held.clear()
+        terms = {lease.claim["term"]: lease for lease in self._unpublished if lease.claim is not None}
+        self._unpublished.clear()
         # Without a deadline, the wait of the next leader would never end.
         if self._escaped_term in terms and terms[self._escaped_term].deadline_ms is not None:
             del terms[self._escaped_term]

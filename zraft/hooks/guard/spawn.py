@@ -1,7 +1,7 @@
-"""Starts scripts and keepers without waiting for them.
+"""Starts hooks and keepers without waiting for them.
 
 `subprocess` waits until the new program runs, which may take long on a stalled disk. Here the parent continues at once.
-A pipe tells it the result for a script: the pipe closes when the program runs, or contains a message if it could not be
+A pipe tells it the result for a hook: the pipe closes when the program runs, or contains a message if it could not be
 started. A keeper has no such pipe; if it cannot run, it exits.
 """
 
@@ -20,9 +20,9 @@ from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE, become_user
 from zraft.system.parent import die_with_parent
 
 NOT_NOW = 75
-"""The exit code for a script that could not be started because of a transient error."""
-_PASSING = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ETXTBSY)
-"""The transient errors of execve(2). ETXTBSY means that the script is being written."""
+"""The exit code for a hook that could not be started because of a transient error."""
+_TRANSIENT_ERRORS = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ETXTBSY)
+"""The transient errors of execve(2). ETXTBSY means that the hook is being written."""
 KEEPER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "keeper.py")
 LOCK_FD = 3
 """Descriptor of the guard's locked file in a keeper. The lock is held until both have exited."""
@@ -31,17 +31,17 @@ _TETHER_FD = 50
 
 
 class Spawned(NamedTuple):
-    """A process that becomes a script, and the reading ends of its pipes, all non-blocking."""
+    """A process that becomes a hook, and the reading ends of its pipes, all non-blocking."""
 
     pid: int
     stdout: int
     stderr: int
     failure: int
-    """A pipe that closes when the script runs, or cannot. See `read_start` for its data."""
+    """A pipe that closes when the hook runs, or cannot. See `read_start` for its data."""
     tether: int | None = None
     """Where descendants cannot be found: a pipe that they inherit, so that it stays open while one is left."""
     channel: int | None = None
-    """The pipe for the reports of a script that holds floating IPs."""
+    """The pipe for the reports of a hook that holds floating IPs."""
 
 
 class SpawnedKeeper(NamedTuple):
@@ -53,7 +53,7 @@ class SpawnedKeeper(NamedTuple):
 
 
 def spawn(order: dict[str, Any]) -> Spawned:
-    """Start the script of a `run` order in its own session; raises OSError if no process can be created."""
+    """Start the hook of a `run` order in its own session; raises OSError if no process can be created."""
     names = ["stdout", "stderr", "failure"]
     if family.knows_only_groups():
         names.append("tether")
@@ -103,7 +103,7 @@ def _fork(pipes: list[tuple[int, int]], become: Callable[[int], NoReturn]) -> in
     # A signal that arrives between fork and exec must be handled by the new program, so signals are blocked until then.
     before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
-        pid = os.fork()  # noqa: TID251 - the child execs the script
+        pid = os.fork()  # noqa: TID251 - the child execs the hook
         if pid == 0:
             become(parent)
     except OSError:
@@ -122,7 +122,7 @@ def _forget_signals() -> None:
 
 
 def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) -> NoReturn:
-    """Replace this forked child by the script. All other descriptors close on exec (PEP 446)."""
+    """Replace this forked child by the hook. All other descriptors close on exec (PEP 446)."""
     failure = pipes["failure"]
     code = NOT_RUNNABLE
     what = "cannot start"
@@ -152,7 +152,7 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
     except OSError as error:
         missing = error.errno in (errno.ENOENT, errno.ENOTDIR)
         code = NOT_FOUND if missing and what == order["argv"][0] else NOT_RUNNABLE
-        code = NOT_NOW if error.errno in _PASSING else code
+        code = NOT_NOW if error.errno in _TRANSIENT_ERRORS else code
         hint = " (it, or the interpreter in its first line)" if code == NOT_FOUND else ""
         os.write(failure, f"{code} {what}: {error.strerror}{hint}".encode("utf-8", "replace"))
     except (ValueError, OverflowError) as error:
@@ -179,7 +179,7 @@ def _snapshot_for(env: dict[str, str], start_pipe: int) -> str:
 def read_start(data: bytes) -> tuple[str, bytes]:
     """Split the data of `Spawned.failure`: the snapshot that the run follows, and ``<exit code> <message>``.
 
-    Either may be empty. There is a message only if the script could not be started.
+    Either may be empty. There is a message only if the hook could not be started.
     """
     snapshot, _, failure = data.rpartition(b"\0")
     return snapshot.decode(), failure

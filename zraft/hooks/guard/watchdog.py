@@ -1,7 +1,7 @@
 """Finds out that the node hangs, where systemd runs it and no supervisor of zraft does. Used by the guard.
 
-The guard then kills the node alone, runs the follower script as after any crash, and systemd starts a new node.
-systemd's own ``WatchdogSec`` would signal the whole cgroup, and so cut the follower script short.
+The guard then kills the node alone, runs the follower hook as after any crash, and systemd starts a new node.
+systemd's own ``WatchdogSec`` would signal the whole cgroup, and so cut the follower hook short.
 """
 
 from collections.abc import Callable
@@ -13,7 +13,8 @@ LOOK_EVERY_MS = 2_000
 class Watchdog:
     """Counts the time for which the node has been silent. No I/O.
 
-    `is_excused` says whether the supervisor would spare the node at a time: see `zraft.system.call_record`.
+    `is_excused` says whether the node is busy in a user's state machine at a given time, which does not count as a
+    hang; see `zraft.system.call_record`.
     """
 
     def __init__(self, limit_ms: float, now_ms: float, is_excused: Callable[[float], bool]) -> None:

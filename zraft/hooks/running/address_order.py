@@ -1,4 +1,10 @@
-"""The order for a hook that holds floating IPs. The guard runs it like any other script."""
+"""Adapts the order for a hook that has floating IPs.
+
+Such a hook is the *address holder*, ``zraft-floating-ip``, which the guard runs like any other hook. If the user has a
+command too, the holder runs that as its child. The user, directory, variables and stop signal in the order are meant
+for that command, and not for the holder. So they move out of the order into a *setting*: a JSON object that the holder
+gets in its environment, and applies to the command.
+"""
 
 import json
 import os
@@ -16,41 +22,57 @@ def for_addresses(
 ) -> RunOrder:
     """Return `order` as ``zraft-floating-ip`` needs it; see `zraft.floatingip.service`.
 
-    `of_node` are the variables that each script inherits. `may_exit` says that the addresses outlast the command of a
-    leader script. The program then applies the time limit to the command alone. With `may_fail`, the addresses also
-    outlast a command that fails.
+    `call` is the holder's command line. `of_node` has the node's variables that each hook inherits. `may_exit` says
+    that the addresses stay after the command of a leader hook has exited. The holder then applies the timeout to the
+    command alone. With `may_fail`, the addresses also stay after the command has failed.
     """
     order = order.copy()
+    is_leader_hook = order["event"] == "leader"
     if call.program == ON_PATH:  # The PATH may have the installed command of another version first.
         order["argv"] = [SHELL, os.path.join(SHIM_DIRECTORY, PROGRAM), *order["argv"][len(ON_PATH) :]]
     if may_exit and call.expires:
         order["timeout_ms"] = None
-    # The holder of the addresses stops at SIGTERM, and passes the stop signal on. Another hook becomes its command.
-    stop_signal = order.pop("stop_signal", None) if order["event"] == "leader" or not call.command else None
-    if call.command:
-        kept = {name: text for name, text in order["env"].items() if name.startswith("ZRAFT_") or name == _PYTHON}
-        env = {name: text for name, text in order["env"].items() if not name.startswith("ZRAFT_")}
-        setting: dict[str, object] = {"user": order["user"], "cwd": order["cwd"], "env": env}
-        setting |= {"may_exit": may_exit, "may_fail": may_fail}
-        setting["signals_group"] = order.get("signals_group", False)
-        if order.get("signals_main"):
-            setting["signals_main"] = True
-            setting["signals_group"] = True  # So that a holder of an older installation passes the signal on too.
-        if order.pop("watches_daemon", False):  # The command's processes are children of the holder.
-            setting["watches_daemon"] = True
-        if order.pop("ends_at_failure", False):
-            setting["reports_failure"] = True
-        if stop_grace_ms and order["event"] == "leader":
-            setting["stop_grace_ms"] = stop_grace_ms
-        if "daemon_within_ms" in order:
-            setting["daemon_within_ms"] = order["daemon_within_ms"]
-        if stop_signal is not None:
-            setting["stop_signal"] = stop_signal
-            # So the keeper's SIGTERM does not reach the command, which has its own group.
-            order["signals_group"] = True
-        order["env"] = of_node | kept | setting_variables(json.dumps(setting))
-        if order["event"] == "leader":
-            order["env"][HOLDER_CHANNEL] = ""
-        order["user"] = None
-        order["cwd"] = "/"
+    if not call.command:
+        order.pop("stop_signal", None)  # The holder itself stops at SIGTERM.
+        return order
+
+    setting = _command_setting(order, may_exit=may_exit, may_fail=may_fail)
+    if stop_grace_ms and is_leader_hook:
+        setting["stop_grace_ms"] = stop_grace_ms
+    if "daemon_within_ms" in order:
+        setting["daemon_within_ms"] = order["daemon_within_ms"]
+    # In a leader hook, the holder stops at SIGTERM, and sends the stop signal to the command. In any other hook, the
+    # holder's process becomes the command, so the stop signal stays in the order.
+    stop_signal = order.pop("stop_signal", None) if is_leader_hook else None
+    if stop_signal is not None:
+        setting["stop_signal"] = stop_signal
+        order["signals_group"] = True  # So the keeper's SIGTERM does not reach the command, which has its own group.
+
+    # The holder runs as the node's user, in /, and without the command's own variables.
+    of_zraft = {name: text for name, text in order["env"].items() if name.startswith("ZRAFT_") or name == _PYTHON}
+    order["env"] = of_node | of_zraft | setting_variables(json.dumps(setting))
+    if is_leader_hook:
+        order["env"][HOLDER_CHANNEL] = ""  # Asks the keeper for a pipe for the holder's reports.
+    order["user"] = None
+    order["cwd"] = "/"
     return order
+
+
+def _command_setting(order: RunOrder, *, may_exit: bool, may_fail: bool) -> dict[str, object]:
+    """Return how the holder must start and watch the command, and remove the two fields for watching from `order`."""
+    setting: dict[str, object] = {
+        "user": order["user"],
+        "cwd": order["cwd"],
+        "env": {name: text for name, text in order["env"].items() if not name.startswith("ZRAFT_")},
+        "may_exit": may_exit,
+        "may_fail": may_fail,
+        "signals_group": order.get("signals_group", False),
+    }
+    if order.get("signals_main"):
+        setting["signals_main"] = True
+        setting["signals_group"] = True  # So that a holder of an older installation passes the signal on too.
+    if order.pop("watches_daemon", False):  # The command's processes are children of the holder.
+        setting["watches_daemon"] = True
+    if order.pop("ends_at_failure", False):
+        setting["reports_failure"] = True
+    return setting

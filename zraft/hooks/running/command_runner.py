@@ -1,4 +1,8 @@
-"""Runs the ``-- CMD`` of ``zraft lock``, ``zraft leader --watch`` and ``zraft kv watch`` under `guard/command.py`."""
+"""Runs the ``-- CMD`` of ``zraft lock``, ``zraft leader --watch`` and ``zraft kv watch`` under `guard/command.py`.
+
+That *guard* is a child process which ends the command if this process dies, or before the command's lock expires. Its
+docstring lists the orders that `Runner` sends to it, and the reports that come back.
+"""
 
 import os
 import selectors
@@ -67,6 +71,7 @@ class Runner:
         self._is_running = False
         self._has_own_group = False
         self._has_passed_on = False
+        """Whether a signal was forwarded to the command."""
         self._report = b""
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, nothing tells that the guard has exited.
         its_orders, orders = os.pipe()
@@ -141,26 +146,35 @@ class Runner:
         A guard that misses the deadline by half of the margin is killed: it is stopped, or hangs. A stop signal also
         ends the wait for background processes. If that wait lasts, `on_long_wait` is called once.
         """
-        stop = 0
-        has_told = False
+        stop_signal = 0
+        has_reported_wait = False
         while self._guard.poll() is None:
             left_ms = self._until_ms + margin_ms / 2 - boot_ms()
             if left_ms <= 0:
                 self._guard.kill()
                 break
-            got = signals.take((min(left_ms, _LOOK_MS) if stop else left_ms) / 1_000)
-            if got is not None and got.number != signal.SIGCHLD and (self._has_own_group or not got.is_from_terminal):
+            received = signals.take((min(left_ms, _LOOK_MS) if stop_signal else left_ms) / 1_000)
+            if (
+                received is not None
+                and received.number != signal.SIGCHLD
+                and (self._has_own_group or not received.is_from_terminal)
+            ):
                 self._has_passed_on = True
-                self._order(f"signal {got.number}")
-            stop = got.number if got is not None and got.number in _STOPPING else stop
-            if stop and self._is_waiting():
+                self._order(f"signal {received.number}")
+            stop_signal = received.number if received is not None and received.number in _STOPPING else stop_signal
+            if stop_signal and self._is_waiting():
                 self.end()
-            elif got is None and not has_told and (has_told := self._is_waiting()):
+            elif received is None and not has_reported_wait and (has_reported_wait := self._is_waiting()):
                 on_long_wait()
         result = self.wait()
-        return result._replace(how="signal", number=stop) if stop and result.how and result.has_waited else result
+        return (
+            result._replace(how="signal", number=stop_signal)
+            if stop_signal and result.how and result.has_waited
+            else result
+        )
 
     def _is_waiting(self) -> bool:
+        """Return whether the command has succeeded, and the guard only waits for its background processes."""
         with selectors.DefaultSelector() as selector:
             selector.register(self._reports, selectors.EVENT_READ)
             if selector.select(0):
@@ -177,7 +191,7 @@ class Runner:
         self._is_running = False
         *groups, last = report.removesuffix(READY).replace(WAITING, "").split("\n")
         for group in (int(line.removeprefix("group ")) for line in groups):
-            if not last:
+            if not last:  # The guard was killed before it could report a result.
                 family.follow(-group)
             if take_foreground(group) and last == f"signal {signal.SIGINT:d}" and not self._has_passed_on:
                 os.killpg(0, signal.SIGINT)  # Ctrl-C was meant for the script that has called this program, too.

@@ -1,6 +1,7 @@
-"""How a node tells a supervisor with a terminal what its scripts print and who leads, whatever the settings of its log.
+"""The lines by which a node sends its hooks' output, and the current leader, to a supervisor that has a terminal.
 
-The node writes each line to its standard output, after a character that no line of its log begins with.
+The supervisor shows them whatever the settings of the node's log are. The node writes each line to its standard output,
+after `MARK`, a character that no line of its log begins with.
 """
 
 import re
@@ -27,7 +28,7 @@ class Form(StrEnum):
 
 
 class Printed(NamedTuple):
-    """A line of a script, or a line about its failure."""
+    """A line of a hook, or a line about its failure."""
 
     text: str
     at_ms: int | None = None
@@ -44,9 +45,9 @@ class Leads(NamedTuple):
 
 
 def text_of(event: HookEvent) -> str | None:
-    """Return the text to show for a `hook` event: output of a script, or its failure; else None.
+    """Return the text to show for a `hook` event: output of a hook, or its failure; else None.
 
-    Of the samples, only the leader hook is shown. The follower hook would add a line for every node.
+    Of the bundled sample hooks, only the leader hook is shown. The follower hook would add a line for every node.
     """
     if event.is_bundled and event.event != "leader":
         return None
@@ -54,10 +55,10 @@ def text_of(event: HookEvent) -> str | None:
         return one_line(event.line or "")
     end = ScriptExit.of_event(event)
     if end is not None and end.result is Result.FAILED:
-        script = "job" if event.event == "leader" else f"{event.event} hook"
+        name = "job" if event.event == "leader" else f"{event.event} hook"
         if event.target:
-            script = f"power-off hook for {event.target}"
-        return f"(the {script} failed: {end.describe() if end.is_lost else one_line(end.ending)})"
+            name = f"power-off hook for {event.target}"
+        return f"(the {name} failed: {end.describe() if end.is_lost else one_line(end.ending)})"
     return None
 
 

@@ -1,4 +1,4 @@
-"""Detects processes of scripts that have changed their user, as with sudo, so that the guard cannot kill them."""
+"""Detects processes of hooks that have changed their user, as with sudo, so that the guard cannot kill them."""
 
 from collections.abc import Callable
 
@@ -6,16 +6,17 @@ from zraft.system import family, procfs
 from zraft.text import one_line
 
 PROCESSES_MAX = 32
+"""The most processes that one scan inspects. The scan blocks the node's event loop."""
 THREADS_MAX = 4
-"""The most processes, and threads of each, that one scan inspects. The scan blocks the node's event loop."""
+"""The most threads of each process whose children a scan lists."""
 EVERY_MS = 2_500
 """How often to scan for unkillable processes while none is found."""
 
 
 class ForeignProcessWatch:
-    """Warns in advance of a script's process that the guard has no permission to kill.
+    """Warns in advance of a hook's process that the guard has no permission to kill.
 
-    `guard` is the guard's process id; its descendants are the scripts. `log` is called once for each such process.
+    `guard` is the guard's process id; its descendants are the hooks. `log` is called once for each such process.
     """
 
     def __init__(self, guard: int, log: Callable[[str], None]) -> None:
@@ -48,6 +49,7 @@ class ForeignProcessWatch:
             self._log(self.warning)
 
     def _search(self) -> int | None:
+        """Return a descendant of the guard that this user may not signal, and that is no zombie; else None."""
         found = [self._guard]
         for pid in found:  # The list grows during the loop.
             if not family.may_signal(pid) and not procfs.status_fields(pid).get("State", "").startswith("Z"):

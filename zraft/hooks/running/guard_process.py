@@ -40,8 +40,10 @@ EXIT_MARGIN_S = 1.0
 """How much longer than the grace period a guard may take to exit."""
 HANGING_S = 10.0
 """How long a stopping guard may leave a ping unanswered before it counts as hung, and is killed."""
-NEW_GUARD_S, NEW_GUARD_AGAIN_S = 10.0, 0.25
-"""For how long, and how often, an exiting node tries to start a new guard to run a dead guard's cleanup script."""
+NEW_GUARD_S = 10.0
+"""For how long an exiting node tries to start a new guard, to run the cleanup that a dead guard has left."""
+NEW_GUARD_AGAIN_S = 0.25
+"""The pause between two such attempts."""
 
 
 class HurrySignal(Protocol):
@@ -55,10 +57,10 @@ class HurrySignal(Protocol):
 
 
 class GuardProcess:
-    """The guard, the child process that runs the hook scripts; implements `zraft.replica.environment.Guard`.
+    """The guard, the child process that runs the hooks; implements `zraft.replica.environment.Guard`.
 
-    `grace_ms` is the longest time between SIGTERM and SIGKILL of any script; `close` waits accordingly. The file `lock`
-    keeps the scripts of two guards from running at once; its directory must exist. `calls` is the descriptor of a
+    `grace_ms` is the longest time between SIGTERM and SIGKILL of any hook; `close` waits accordingly. The file `lock`
+    keeps the hooks of two guards from running at once; its directory must exist. `calls` is the descriptor of a
     `zraft.system.call_record`, for `watch`.
     """
 
@@ -92,7 +94,7 @@ class GuardProcess:
         self.ready = False
         """The guard has reported that it works."""
         self.obeys = False
-        """Whether the guard has carried out an order. Until then it is starting, and runs no script to be ended."""
+        """Whether the guard has carried out an order. Until then it is starting, and runs no hook to be ended."""
         self.locked = False
         """The memory of the guard is locked, so that it never waits for a disk."""
         self.nice = 0
@@ -102,7 +104,7 @@ class GuardProcess:
         self.closed: str | None = None
         """Why the guard can no longer be used; None while it can. A node without a guard must not lead."""
         self.died_ms: int | None = None
-        """When the guard was found dead, in milliseconds since 1970. Its keepers kill their scripts then."""
+        """When the guard was found dead, in milliseconds since 1970. Its keepers kill their hooks then."""
 
     def fileno(self) -> int:
         """Return the descriptor to poll for reading; when it is readable, call `receive`."""
@@ -119,11 +121,11 @@ class GuardProcess:
             self._kill("the guard ended by itself")
 
     def give_up(self, why: str) -> None:
-        """Kill a guard that does not work correctly. Its keeper then kills the script."""
+        """Kill a guard that does not work correctly. Its keeper then kills the hook."""
         self._kill(why)
 
     def leave_alone(self) -> None:
-        """Detach from the guard by closing its pipes. It ends the scripts and cleans up, as if the node had died."""
+        """Detach from the guard by closing its pipes. It ends the hooks and cleans up, as if the node had died."""
         if self.closed is None:
             self.closed = "the guard finishes without its node"
             self._orders.close()
@@ -212,12 +214,12 @@ class GuardProcess:
         return sum(sent_ms < now_ms for _, sent_ms in self._unanswered) if self._unanswered else 0
 
     def close(self, timeout_s: float, deliver: Callable[[GuardReport], None], hurry: HurrySignal | None = None) -> None:
-        """Stop the guard: a cleanup script may finish within `timeout_s`, then everything that still runs is ended.
+        """Stop the guard: a cleanup hook may finish within `timeout_s`, then everything that still runs is ended.
 
         Returns when the guard has exited, and calls `deliver` with each report that arrives meanwhile. Further calls
         have no effect.
 
-        If `hurry` asks for it, this returns at once; the guard ends the scripts and exits without its node. The same
+        If `hurry` asks for it, this returns at once; the guard ends the hooks and exits without its node. The same
         happens when the guard cannot kill a process that has changed its user, or cannot start a cleanup yet.
         """
         if self._reports.closed:
@@ -230,7 +232,7 @@ class GuardProcess:
         if self._owed.is_put_off and not (hurry is not None and hurry.wanted()):
             self.leave_alone()
         if self.closed is None:
-            # The second `stop` ends all scripts: SIGTERM, grace period, SIGKILL, exit. That needs no node.
+            # The second `stop` ends all hooks: SIGTERM, grace period, SIGKILL, exit. That needs no node.
             self.tell({"kind": "stop"})
             self._orders.close()
             self._receive_until_closed(self._grace_s + EXIT_MARGIN_S, deliver, hurry)
@@ -275,6 +277,7 @@ class GuardProcess:
         self._unanswered = deque((number, newest) for number, _ in self._unanswered)
 
     def _is_for_node(self, report: GuardReport) -> bool:
+        """Update this handle from a report; return whether the node needs it too, which it does not for an answer."""
         self._owed.reported(report)
         match report:
             case Pong(n=number) if number == self._pings:
@@ -296,7 +299,7 @@ class GuardProcess:
         return not isinstance(report, (Pong, Renewed, Ready))
 
     def _kill(self, why: str, *, cleans: bool = True) -> None:
-        """Kill the guard, whose keeper then kills the script. With `cleans`, a new guard runs the cleanup script."""
+        """Kill the guard, whose keeper then kills the hook. With `cleans`, a new guard runs the cleanup hook."""
         if self.closed is not None:
             return
         self.closed = why
@@ -310,26 +313,29 @@ class GuardProcess:
 
 
 class _OwedCleanup:
-    """Tracks the cleanup script due after the newest ``leader`` script, so that it runs even if the guard dies."""
+    """Tracks the cleanup hook due after the newest leader hook, so that it runs even if the guard dies."""
 
     def __init__(self, lock: Path) -> None:
         self.boot_id = 0
         self._lock = lock
         self._order: dict[str, Any] | None = None
+        """The order of the pending cleanup; None if there is none."""
         self._settling: set[int] = set()
         """The numbers of the cleanup runs; once any of them ends, no cleanup is owed."""
         self.is_put_off = False
-        """Whether the guard could not start the cleanup script, and keeps retrying."""
+        """Whether the guard could not start the cleanup hook, and keeps retrying."""
         self._lacks_guard = False
         """Whether starting a replacement guard for the cleanup has failed."""
 
     def ordered(self, order: Mapping[str, Any]) -> None:
+        """Note an order to the guard. That of a leader hook carries its cleanup, as ``afterwards``."""
         if order.get("afterwards") is not None:
             self._order, self._settling = order["afterwards"], {order["afterwards"]["seq"]}
         elif self._order is not None and order.get("event") in CLEANERS:
             self._settling.add(order["seq"])
 
     def reported(self, report: GuardReport) -> None:
+        """Note a report of the guard: the end of the cleanup, or the snapshot of links that it must follow."""
         match report:
             case Ended() if report.seq in self._settling:
                 self._order = None
@@ -339,7 +345,7 @@ class _OwedCleanup:
             self.is_put_off = isinstance(report, Waiting) and self._order is not None
 
     def pass_on(self) -> None:
-        """Start a new guard to run the cleanup script, if that is still owed. This guard outlives the node."""
+        """Start a new guard to run the cleanup hook, if that is still owed. This guard outlives the node."""
         if self._order is None:
             return
         self._lacks_guard = True
@@ -373,5 +379,5 @@ def _start(lock: Path, *more: str, stdout: int = subprocess.PIPE, calls: int | N
         env=None if calls is None else {**os.environ, call_record.VARIABLE: str(calls)},
         start_new_session=True,
     )
-    resources.restore_file_limit(process.pid)  # Its scripts inherit the limit.
+    resources.restore_file_limit(process.pid)  # Its hooks inherit the limit.
     return process

@@ -40,7 +40,7 @@ class Renewed(msgspec.Struct, frozen=True):
 
 
 class Waiting(msgspec.Struct, frozen=True):
-    """No script can start yet."""
+    """No hook can start yet."""
 
     what: str
     """The reason."""
@@ -54,7 +54,7 @@ class Rejected(msgspec.Struct, frozen=True):
 
 
 class Released(msgspec.Struct, frozen=True):
-    """Nothing is left of the script of a lease."""
+    """Nothing is left of the hook of a lease."""
 
     term: Term
     """The term of that lease."""
@@ -63,7 +63,7 @@ class Released(msgspec.Struct, frozen=True):
 
 
 class RunReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The base of the reports about one run of a script."""
+    """The base of the reports about one run of a hook."""
 
     seq: int
     """The number of the run."""
@@ -72,7 +72,7 @@ class RunReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Started(RunReport, frozen=True, kw_only=True):
-    """The script has started."""
+    """The hook has started."""
 
     pid: int
     """Its process, which also leads its process group and session."""
@@ -81,7 +81,7 @@ class Started(RunReport, frozen=True, kw_only=True):
 
 
 class Output(RunReport, frozen=True, kw_only=True):
-    """The script has printed a line."""
+    """The hook has printed a line."""
 
     stream: str
     """``stdout``, ``stderr``, or ``guard`` for a remark of the keeper."""
@@ -109,15 +109,15 @@ class Stuck(RunReport, frozen=True, kw_only=True):
 
 class _Exit(RunReport, frozen=True, kw_only=True):
     exit_code: int | None
-    """The script's own exit code; None if a signal has ended it, or if its keeper has died."""
+    """The hook's own exit code; None if a signal has ended it, or if its keeper has died."""
     signal: int | None = None
-    """The signal that has ended the script."""
+    """The signal that has ended the hook."""
     duration_ms: int
-    """How long the script itself has run."""
+    """How long the hook itself has run."""
 
 
 class Exited(_Exit, frozen=True, kw_only=True):
-    """The script has exited, but the run goes on in processes that it has left."""
+    """The hook has exited, but the run goes on in processes that it has left."""
 
     left: list[int]
     """Those processes."""
@@ -126,7 +126,7 @@ class Exited(_Exit, frozen=True, kw_only=True):
 
     @property
     def exit(self) -> ScriptExit:
-        """How the script itself has ended."""
+        """How the hook itself has ended."""
         return ScriptExit(ExitReason.EXIT, self.exit_code, self.signal)
 
 
@@ -140,7 +140,7 @@ class Ended(_Exit, frozen=True, kw_only=True):
     cut_short: bool = False
     """Whether a fault has cut a planned stop short."""
     daemon_crash: int | None = None
-    """The exit code, or the negative signal, of the script's daemon if that has crashed."""
+    """The exit code, or the negative signal, of the hook's daemon if that has crashed."""
 
     @property
     def exit(self) -> ScriptExit:
@@ -149,7 +149,7 @@ class Ended(_Exit, frozen=True, kw_only=True):
 
 
 class Failed(RunReport, frozen=True, kw_only=True):
-    """The script could not be started."""
+    """The hook could not be started."""
 
     exit_code: int | None
     """127 if it was not found, 126 if it is not executable, and otherwise None."""

@@ -1,4 +1,9 @@
-"""What the holder of floating IPs says about the user's command, as the node sees it."""
+"""The reports of the address holder about the user's command, as the node sees them.
+
+With floating IPs, the guard runs the *address holder*, ``zraft-floating-ip``, which runs the user's command as its
+child. The guard cannot see that command, so the holder reports on it: through a pipe of its own, the *channel*, or
+without one in lines of its output.
+"""
 
 import re
 from collections.abc import Mapping
