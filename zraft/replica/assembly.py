@@ -1,4 +1,4 @@
-"""Builds the parts of a replica, each from finished parts, and registers those that act as time passes."""
+"""Builds the parts of a replica in the order of their dependencies, and lists those that act as time passes."""
 
 from collections.abc import Callable
 from functools import partial
@@ -75,7 +75,7 @@ def assemble(
     compaction = Compaction(
         raft=raft, machines=machines, disk=disk, network=network, clock=clock, bytes_min=options.snapshot_bytes, log=log
     )
-    lease, placement = _scripts(raft, stored, environment, scheduler, differs=bool(differences.refusal()))
+    lease, placement = _job_parts(raft, stored, environment, scheduler, differs=bool(differences.refusal()))
     pending = PendingRequests(
         raft,
         machines,
@@ -111,7 +111,7 @@ def assemble(
         levels=pending.levels,
         role_since=turn.now,
     )
-    changed = Consequences(
+    consequences = Consequences(
         differences=differences,
         placement=placement,
         watches=pending.watches,
@@ -120,7 +120,7 @@ def assemble(
         publish_status=reporter.publish,
     )
     comparison = Comparison(
-        raft, machines, environment.digester, pending.usage, known=differences, log=log, on_change=changed
+        raft, machines, environment.digester, pending.usage, known=differences, log=log, on_change=consequences
     )
     lookup = discovery.lookup if discovery else None
     return Parts(
@@ -144,9 +144,10 @@ def assemble(
     )
 
 
-def _scripts(
+def _job_parts(
     raft: Raft, stored: Stored, environment: Environment, scheduler: HookScheduler, *, differs: bool
 ) -> tuple[LeaseHolder, Placement]:
+    """Return the two parts that run the job. `differs` says whether this node has diverged from the majority."""
     lease = LeaseHolder(
         raft,
         stored.machines,
@@ -173,7 +174,10 @@ def _scripts(
 def schedules(
     raft: Raft, machines: Machines, parts: Parts, turn: Turn, wall_ms: Callable[[], int]
 ) -> dict[bool, Schedule]:
-    """Return what runs before the core's `Ready` and after the jobs, by whether the node leads."""
+    """Return the schedule of a leader under the key True, and that of any other node under False.
+
+    The early parts run before the core's `Ready` is carried out, and the late ones after the jobs of the `Worker`.
+    """
     pending = parts.pending
     tasks = parts.leader_tasks
     migrations = parts.migrations
@@ -191,14 +195,14 @@ def schedules(
     poll = CommitPoll(raft)
     placement = parts.placement
     publish_status = parts.reporter.publish
-    of_leader = partial(Part, is_for_leader=True)
+    leader_part = partial(Part, is_for_leader=True)
     early = [
         Part(pending.handle_early, lambda _: pending.deadline),
-        of_leader(tasks.propose, tasks.deadline, polls=lambda: tasks.polls),
-        of_leader(levels.propose, None, polls=lambda: not levels.is_done),
-        of_leader(lambda now: expiry.propose(now, turn.is_late), lambda _: expiry.deadline),
-        of_leader(migrations.turn, migrations.deadline, polls=lambda: migrations.polls),
-        of_leader(lambda now: tasks.forget_expired(wall_ms(), now) if machines.keys.next_end_ms else None, None),
+        leader_part(tasks.propose, tasks.plan_next_turn, polls=lambda: tasks.polls),
+        leader_part(levels.propose, None, polls=lambda: not levels.is_done),
+        leader_part(lambda now: expiry.propose(now, turn.is_late), lambda _: expiry.deadline),
+        leader_part(migrations.turn, migrations.deadline, polls=lambda: migrations.polls),
+        leader_part(lambda now: tasks.forget_expired(wall_ms(), now) if machines.keys.next_end_ms else None, None),
         *([] if pilot is None else [Part(pilot.turn, None, due_at=lambda: pilot.look_at)]),
         Part(generations.turn, lambda _: generations.deadline),
         Part(moves.turn, lambda _: moves.deadline, polls=lambda: moves.polls),

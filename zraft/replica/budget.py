@@ -1,9 +1,9 @@
 """Limits how long one turn of the event loop works on the replicated state, so that heartbeats are not delayed.
 
 Applying entries, answering reads, serving watches and starting a snapshot all need exclusive access to the state. So
-they are jobs that run round-robin, each to the end of an entry or a request. A job that has not ended when the budget
-is spent pauses where it is (`zraft.machines.work`), and resumes in the next turn. No other job runs before that, so
-none sees half an entry.
+each of them is a `Job`: a generator, which has nothing to do with the user's job. They run round-robin, each to the end
+of an entry or a request. A job that has not ended when the budget is spent pauses where it is (`zraft.machines.work`),
+and resumes in the next turn. No other job runs before that, so none sees half an entry.
 """
 
 from collections.abc import Callable, Sequence
@@ -40,9 +40,9 @@ class Worker:
     def __init__(self, budget: Budget, jobs: Sequence[tuple[Callable[[], object], Job]]) -> None:
         self._budget = budget
         self._jobs = jobs
-        asked = [(place, is_ready) for place, (is_ready, _) in enumerate(jobs)]
-        self._orders = [asked[first:] + asked[:first] for first in range(len(jobs) + 1)]
-        """In which order the jobs are asked for work, by the index of the first."""
+        checks = [(place, is_ready) for place, (is_ready, _) in enumerate(jobs)]
+        self._orders = [checks[first:] + checks[:first] for first in range(len(jobs) + 1)]
+        """For each starting index, the jobs in round-robin order, as pairs of index and `is_ready` function."""
         self._rounds: Work[None] | None = None
         """The paused generator that runs the jobs; None if no work is paused."""
 

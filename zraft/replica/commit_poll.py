@@ -12,8 +12,10 @@ from zraft.raft.core import Raft
 from zraft.raft.types import Index
 from zraft.replica.leader_tasks import ROUND
 
-FIRST_WAIT_MS, BACKOFF_FACTOR = 2.0, 4
-"""The delay before the first poll, and the backoff factor. Polling ends when the delay reaches a heartbeat interval."""
+FIRST_WAIT_MS = 2.0
+"""The delay before the first poll."""
+BACKOFF_FACTOR = 4
+"""By how much the delay grows with each poll. Polling ends when the delay reaches a heartbeat interval."""
 
 
 class CommitPoll:
@@ -35,7 +37,9 @@ class CommitPoll:
             self._seen = None
             self.deadline = inf
         elif seen != self._seen:
-            self._seen, self._wait_ms, self.deadline = seen, FIRST_WAIT_MS, now + FIRST_WAIT_MS
+            self._seen = seen
+            self._wait_ms = FIRST_WAIT_MS
+            self.deadline = now + FIRST_WAIT_MS
         elif now >= self.deadline:
             self._wait_ms *= BACKOFF_FACTOR
             self.deadline = now + self._wait_ms if self._wait_ms < raft.settings.heartbeat_interval_ms else inf

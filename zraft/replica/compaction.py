@@ -39,17 +39,22 @@ LARGE_PERIOD_BYTES = 64 << 20
 
 The log may always grow by half of this while a snapshot is written.
 """
-SIZES_PER_PERIOD, STRETCH_MAX = 3, 5
-"""The target ratio of log period to snapshot size, and the most that the shortest period is stretched to reach it."""
-EFFORT_MIN, BYTES_PER_EFFORT = 3_000_000, 16
-"""A snapshot is due after so much `Machines.effort`, some seconds of work; for a large state, after more."""
+SIZES_PER_PERIOD = 3
+"""The target ratio of the period to the size of a snapshot."""
+STRETCH_MAX = 5
+"""The largest factor by which the shortest period is stretched to reach that ratio."""
+EFFORT_MIN = 3_000_000
+"""A snapshot is also due after this much `Machines.effort`, which is some seconds of work."""
+BYTES_PER_EFFORT = 16
+"""A large state needs more effort than `EFFORT_MIN`: one unit for this many bytes of its snapshot."""
 RETRY_MS = 5_000
 """Delay after a failed snapshot, if the node has no snapshot of the entries that its log no longer holds."""
-PAUSE_LOWER_MS, PAUSE_UPPER_MS, PAUSE_FACTOR = 1_000, 30_000, 2
-"""The bounds of the exponential backoff after a state machine fails to write its snapshot.
-
-The pause is also at least `PAUSE_FACTOR` times as long as the failed attempt.
-"""
+PAUSE_LOWER_MS = 1_000
+"""The first pause after a state machine fails to write its snapshot. It doubles with each failure."""
+PAUSE_UPPER_MS = 30_000
+"""The limit of that doubling."""
+PAUSE_FACTOR = 2
+"""The pause is also at least this many times as long as the failed attempt."""
 
 
 class Compaction:
@@ -76,11 +81,11 @@ class Compaction:
         newest = raft.snapshots.newest
         self._size = newest.size if newest is not None else 0
         """Size of the newest snapshot."""
-        self._started_at = machines.log_bytes
+        self._log_bytes_at_start = machines.log_bytes
         """`Machines.log_bytes` when the newest snapshot was started."""
-        self._effort_at = machines.effort
+        self._effort_at_start = machines.effort
         """`Machines.effort` when the newest snapshot was started."""
-        self._due_at = self._next_mark()
+        self._due_at = self._next_due_at()
         """`Machines.log_bytes` at which the next snapshot is due."""
         self._saving = False
         """Whether a snapshot is being written."""
@@ -121,14 +126,17 @@ class Compaction:
         term = log.term_at(log.last_applied)
         assert term is not None, "the last applied entry is in the log, or is the last one of a snapshot"
         assert self._machines.index == log.last_applied, "the state machines are behind the last applied index"
-        self._saving, self._started_at = True, self._machines.log_bytes
-        self._due_at = self._next_mark()
-        self._effort_at, self._started_ms = self._machines.effort, self._clock.now_ms()
+        self._saving = True
+        self._log_bytes_at_start = self._machines.log_bytes
+        self._due_at = self._next_due_at()
+        self._effort_at_start = self._machines.effort
+        self._started_ms = self._clock.now_ms()
         draft = Draft(EntryId(term, log.last_applied), self._machines.time_ms, membership)
         self._disk.save(draft, self._machines.snapshot)
 
     def _is_due(self, after_heartbeat: bool) -> bool:
-        effort = self._machines.effort - self._effort_at
+        """Return whether a snapshot is due, and a heartbeat has just passed. Without one, set `deadline` instead."""
+        effort = self._machines.effort - self._effort_at_start
         if self._machines.log_bytes < self._due_at and (effort < EFFORT_MIN or effort < self._size // BYTES_PER_EFFORT):
             return False
         if not after_heartbeat and self.deadline == math.inf:
@@ -141,23 +149,24 @@ class Compaction:
     @property
     def is_overrun(self) -> bool:
         """Whether the log grows faster than snapshots shorten it, so that the node must take no entries."""
-        grown = self._machines.log_bytes - self._started_at
+        grown = self._machines.log_bytes - self._log_bytes_at_start
         return self._saving and grown > LARGE_PERIOD_BYTES // 2 and grown > self._period()
 
     def _period(self) -> int:
+        """Return the bytes of log between two snapshots, as the module's docstring describes."""
         period = self._bytes_min
         wanted = max(self._size, min(SIZES_PER_PERIOD * self._size, STRETCH_MAX * self._bytes_min))
         while period < wanted:
             period += period // (2 if period < LARGE_PERIOD_BYTES else 8)
         return period
 
-    def _next_mark(self) -> int:
+    def _next_due_at(self) -> int:
         """Return the `Machines.log_bytes` at which this node's next snapshot is due, staggered among the members."""
         period = self._period()
         members = self._raft.memberships.current.members
         place = members.index(self._raft.id) if self._raft.id in members else 0
-        ahead = period * place // max(1, len(members))
-        return (self._started_at + ahead) // period * period + period - ahead
+        stagger_bytes = period * place // max(1, len(members))
+        return (self._log_bytes_at_start + stagger_bytes) // period * period + period - stagger_bytes
 
     def handle_disk_events(self) -> bool:
         """Handle the results of snapshot reads and writes; return whether there were any."""
@@ -165,8 +174,9 @@ class Compaction:
         for event in self._disk.news():
             match event:
                 case Saved(snapshot):
-                    self._saving, self._size = False, snapshot.size
-                    self._due_at = self._next_mark()
+                    self._saving = False
+                    self._size = snapshot.size
+                    self._due_at = self._next_due_at()
                     self._raft.snapshot_taken(snapshot)
                     self._end_failures()
                 case Unsaved() if event.machine:
@@ -197,7 +207,7 @@ class Compaction:
         """Lift the log limit and reset the backoff, now that a snapshot is on disk."""
         if self.limit.failure is not None:
             self._log("INFO", f"there is a snapshot of the state machine {self.limit.failure.machine} again")
-        self.limit.saved(self._started_at)
+        self.limit.saved(self._log_bytes_at_start)
         self._pause_ms = PAUSE_LOWER_MS
 
     def _report_failure(self, reason: str) -> None:
@@ -227,6 +237,8 @@ class Compaction:
         """Restore the state machines from a snapshot of the leader; raises `StorageError` if it cannot be read."""
         self._machines.restore(self._disk.pieces(snapshot))
         assert self._machines.index == snapshot.last.index, "the snapshot does not end where its name says"
-        self._size, self._started_at, self.deadline = snapshot.size, self._machines.log_bytes, math.inf
-        self._due_at = self._next_mark()
+        self._size = snapshot.size
+        self._log_bytes_at_start = self._machines.log_bytes
+        self.deadline = math.inf
+        self._due_at = self._next_due_at()
         self._end_failures()

@@ -55,13 +55,13 @@ class Network(Protocol):
 
 
 class Guard(Protocol):
-    """The guard: the process beside the node that runs its scripts."""
+    """The guard: the process beside the node that runs its job and its hooks."""
 
     def tell(self, order: Mapping[str, object]) -> None:
         """Send an order of `zraft.hooks.guard.protocol` without blocking."""
 
     def renew(self, seq: int, deadline_ms: int | None, order: Iterable[NodeId], now_ms: float) -> None:
-        """Extend the script lease of the `leader` run `seq` to `deadline_ms`; None means no deadline.
+        """Extend the script lease of the job's run `seq` to `deadline_ms`; None means no deadline.
 
         `order` has the nodes that should campaign if this node dies, the preferred one first.
         """

@@ -16,13 +16,14 @@ from zraft.wire.generations import UNMARKED, Mark
 
 
 class Options(msgspec.Struct, frozen=True):
-    """What the configuration says."""
+    """The settings of a replica, from the node's configuration."""
 
     settings: Settings
     bootstrap: Membership
     """The first membership of the cluster."""
     addresses: Addresses
     describers: Mapping[str, Describer]
+    """For each state machine, the function that turns its commands into text."""
     snapshot_bytes: int
     """Length of log after which a snapshot is due; see `compaction`."""
     heartbeats: bool = False
@@ -57,3 +58,4 @@ class Stored(msgspec.Struct, frozen=True):
     digests: Digests | None = None
     """What `Replica.digests_to_keep` has returned."""
     runs: PreviousRuns = NO_RUNS
+    """What earlier processes of this node have recorded about the runs of its job and its hooks."""

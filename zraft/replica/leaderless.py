@@ -1,4 +1,4 @@
-"""The log of a node that finds no majority: one warning a minute, in place of a line for each attempt."""
+"""Logs one warning a minute while a node finds no majority, in place of a line for each attempt."""
 
 from collections.abc import Callable
 from math import inf
@@ -46,22 +46,27 @@ class Leaderless:
 
     def end(self) -> None:
         """Record that there is a leader."""
-        self._attempt, self._since, self._warned_at = None, inf, -inf
+        self._attempt = None
+        self._since = inf
+        self._warned_at = -inf
 
     def replaces(self, note: Note, now: float) -> bool:
         """Warn of a missing majority if that is due; return whether to suppress the log line of `note`."""
         if note.kind == "pre_vote_requested" and isinstance(self._raft.role, PreCandidate):
-            before = self._attempt
+            previous_attempt = self._attempt
             self._attempt = self._raft.role
             self._since = min(self._since, now)
-            patience_ms = WARN_AFTER_TIMEOUTS * self._raft.settings.election_timeout_upper_ms
-            if before is not None and now >= max(self._since + patience_ms, self._warned_at + WARN_EVERY_MS):
-                self._warn(before, now)
+            warn_after_ms = WARN_AFTER_TIMEOUTS * self._raft.settings.election_timeout_upper_ms
+            if previous_attempt is not None and now >= max(
+                self._since + warn_after_ms, self._warned_at + WARN_EVERY_MS
+            ):
+                self._warn(previous_attempt, now)
         elif note.kind != "vote_refused" or not note.data.get("pre"):
             return False
         return self._warned_at > -inf
 
     def _is_unlisted(self) -> bool:
+        """Return whether the cluster's DNS name was resolved, and this node answers at none of its addresses."""
         lookup = None if self._lookup is None else self._lookup()
         if lookup is None or lookup.failure:
             return False

@@ -15,8 +15,10 @@ from zraft.text import size_text
 from zraft.wire.confidential import Confidential
 from zraft.wire.requests import Batch
 
-BYTES_MIN, PERIODS = 64 << 20, 4
-"""The limit of the log since the last snapshot: so many snapshot periods, and so many bytes at least."""
+BYTES_MIN = 64 << 20
+"""The lowest limit for the log since the last snapshot."""
+PERIODS = 4
+"""The limit in periods, if that is more. A period is the length of log between two snapshots; see `compaction`."""
 ROOM_BYTES = 16 << 20
 """Extra log space for commands to the failing machine, which may fix it. Commands about access keys get as much."""
 
@@ -30,7 +32,7 @@ class LogLimit:
         """`Machines.log_bytes` of the newest snapshot."""
         self._bytes_max = BYTES_MIN
         self._beyond: Counter[str] = Counter()
-        """By machine: the bytes that were taken beyond the limit."""
+        """For each machine, the bytes of its commands that were accepted beyond the limit."""
         self.failure: Unsaved | None = None
         """A machine's last failure to write its snapshot; None once a snapshot succeeds."""
         self.may_be_fixed = False
@@ -45,7 +47,8 @@ class LogLimit:
 
     def failed(self, failure: Unsaved, period: int) -> None:
         """Note that a machine has not written its snapshot."""
-        self.failure, self._bytes_max = failure, max(BYTES_MIN, PERIODS * period)
+        self.failure = failure
+        self._bytes_max = max(BYTES_MIN, PERIODS * period)
 
     @property
     def is_reached(self) -> bool:

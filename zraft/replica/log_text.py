@@ -27,8 +27,9 @@ from zraft.wire.scriptlease import read_entry as read_lease_entry
 COMMANDS_SHOWN_MAX = 3
 """Number of commands of one batch that are written out."""
 ENTRIES_MAX = 1_000
+"""The most entries that `recent_entries` returns. It formats them in one step, while heartbeats wait."""
 BYTES_MAX = 1 << 20
-"""Limits of `recent_entries`, which formats all entries in one step while heartbeats wait."""
+"""The most bytes of entries that `recent_entries` formats, for the same reason."""
 _LINES: dict[str, tuple[str, str]] = {
     "pre_vote_requested": ("INFO", "pre-vote requested for term {term}"),
     "vote_requested": ("INFO", "vote requested for term {term}"),
@@ -56,6 +57,7 @@ _LINES: dict[str, tuple[str, str]] = {
     "transfer": ("INFO", "leadership transfer to {target}: {outcome}"),
     "told_to_stand": ("INFO", "told by {leader} to take over{reason}"),
 }
+"""The log level and the template of the line, for each kind of note."""
 _VOTES = {
     "pre_vote_requested": "requested",
     "vote_requested": "requested",
@@ -126,9 +128,9 @@ def membership_event(entry: Entry) -> MembershipEvent:
 
 def hook_line(event: HookEvent) -> tuple[str, str]:
     """Return log level and text for a `hook` event."""
-    who = f"hook {event.event} #{event.seq}"
+    subject = f"hook {event.event} #{event.seq}"
     if event.state == HookState.OUTPUT:
-        return "INFO", f"{who} | {event.line}"
+        return "INFO", f"{subject} | {event.line}"
     is_cancelled = bool(event.target) and event.reason == ExitReason.FINISH
     reason = "cancelled" if is_cancelled else event.reason
     facts = {
@@ -139,11 +141,11 @@ def hook_line(event: HookEvent) -> tuple[str, str]:
         "duration ms": event.duration_ms,
         "to repair": event.to_repair or None,
     }
-    about = ", ".join(f"{name} {value}" for name, value in facts.items() if value is not None)
-    about = "bundled script" if event.state == HookState.STARTED and event.is_bundled else about
-    about += f"; {event.target} answered" if event.target_answered else ""
+    details = ", ".join(f"{name} {value}" for name, value in facts.items() if value is not None)
+    details = "bundled script" if event.state == HookState.STARTED and event.is_bundled else details
+    details += f"; {event.target} answered" if event.target_answered else ""
     level = "ERROR" if result_of(event) is Result.FAILED else "INFO"
-    return level, f"{who} {event.state}" + (f": {about}" if about else "")
+    return level, f"{subject} {event.state}" + (f": {details}" if details else "")
 
 
 def status_line(status: Status) -> str:
@@ -225,11 +227,11 @@ def _lease_text(change: LeaseChange) -> str:
 
 def _membership_text(membership: Membership) -> str:
     groups = {"outgoing": membership.outgoing, "learners": membership.learners}
-    told = [f"voters {', '.join(membership.voters)}"]
-    told += [f"{name} {', '.join(nodes)}" for name, nodes in groups.items() if nodes]
+    clauses = [f"voters {', '.join(membership.voters)}"]
+    clauses += [f"{name} {', '.join(nodes)}" for name, nodes in groups.items() if nodes]
     for node, move in (membership.moves or {}).items():
-        told.append(f"{node} moves to {move.to.peer}" if move.to else f"{node} at {membership.endpoints[node].peer}")
-    return "; ".join([*told, f"registered {', '.join(sorted(membership.disk_ids))}"])
+        clauses.append(f"{node} moves to {move.to.peer}" if move.to else f"{node} at {membership.endpoints[node].peer}")
+    return "; ".join([*clauses, f"registered {', '.join(sorted(membership.disk_ids))}"])
 
 
 def _batch_text(batch: Batch, describers: Mapping[str, Describer]) -> str:

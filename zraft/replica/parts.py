@@ -1,4 +1,7 @@
-"""Schedules the parts of a replica. `assembly.schedules` registers each part once, with its turn and its deadline."""
+"""Schedules the parts of a replica. `assembly.schedules` registers each part once, with its turn and its deadline.
+
+A *quiet* turn skips all parts; see `quiet`. With `Part.due_at` and `Part.polls`, a part says when that is not allowed.
+"""
 
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -32,7 +35,7 @@ class Part(NamedTuple):
     deadline: Callable[[float], float] | None
     """Returns when the node must wake for this part. None if the turns that heartbeats cause are enough."""
     due_at: Callable[[], float] | None = None
-    """Returns from when on no turn may skip this part. Unlike a deadline, this time does not wake the node."""
+    """Returns the time from which no turn may skip this part. Unlike a deadline, this time does not wake the node."""
     polls: Callable[[], bool] | None = None
     """Returns whether the part waits for something without a deadline, so that no turn may skip the part."""
     is_for_leader: bool = False
@@ -43,8 +46,10 @@ class Schedule:
     """The parts of a leader, or of any other node. The `early` ones run before the core's `Ready` is carried out."""
 
     def __init__(self, early: Iterable[Part], late: Iterable[Part], *, leads: bool) -> None:
-        early, late = ([each for each in some if leads or not each.is_for_leader] for some in (early, late))
-        self._early, self._late = ([each.turn for each in some if each.turn] for some in (early, late))
+        early = [each for each in early if leads or not each.is_for_leader]
+        late = [each for each in late if leads or not each.is_for_leader]
+        self._early = [each.turn for each in early if each.turn]
+        self._late = [each.turn for each in late if each.turn]
         self._deadlines = [each.deadline for each in early + late if each.deadline]
         self._due_times = [each.due_at for each in early + late if each.due_at]
         self._polls = [each.polls for each in early + late if each.polls]

@@ -1,4 +1,4 @@
-"""Logs the warnings that stand in the status of a node: each when it is new, and then at a limited rate."""
+"""Logs the ongoing warnings of a node's status: each when it is new, and then at a limited rate."""
 
 from collections.abc import Callable, Iterable
 

@@ -1,4 +1,4 @@
-"""One node without I/O: connects the Raft core with disk, state machines, clients and leader scripts.
+"""One node without I/O: connects the Raft core with disk, state machines, clients and the job.
 
 Only `Replica._carry_out` carries out a `Ready`. The node process supplies the real clock, network,
 disk and guard; a simulator supplies virtual ones. The code between them is the same.
@@ -82,10 +82,10 @@ def _term_reached(message: object) -> Term:
 
 
 class Replica:
-    """One member of the cluster: drives the Raft core, the state machines and the scripts, without I/O of its own."""
+    """One member of the cluster: drives the Raft core, the state machines and the hooks, without I/O of its own."""
 
     _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
-    """How many lost heartbeat rounds have no line in the log, and when the last line was written."""
+    """A pair: how many lost heartbeat rounds were not logged, and when the last line about one was written."""
     _led = False
     """Whether this node was leader at the last role change."""
     _parts_deadline = -inf
@@ -193,9 +193,9 @@ class Replica:
         if self.lease_holder.power_off.is_enabled and isinstance(message, Heartbeat | HeartbeatResponse):
             self._heard_condition(source, message)
         if isinstance(message, Heartbeat):
-            self._heartbeat("received", source, message.round)
-            confirms = 0 if message.is_interim else message.term
-            if self.raft.confirmed_term != confirms or self.raft.is_leader_unproven is not message.is_unproven:
+            self._note_heartbeat("received", source, message.round)
+            confirmed_term = 0 if message.is_interim else message.term
+            if self.raft.confirmed_term != confirmed_term or self.raft.is_leader_unproven is not message.is_unproven:
                 self.placement.is_stale = True
             if message.required:
                 self._machines.own.require(message.required)
@@ -207,12 +207,14 @@ class Replica:
         self.raft.step(source, message, self._turn.now)
 
     def _heard_condition(self, source: NodeId, message: Heartbeat | HeartbeatResponse) -> None:
+        """Pass on what a peer reports of its job and its hooks, which the decision to power it off needs."""
         answers_outdated_term = isinstance(message, HeartbeatResponse) and not message.round
         if not answers_outdated_term:  # Such an answer has no report. Otherwise, only an old version sends none.
             self.placement.heard_condition(source, message.term, message.report or {})
             self._need_parts_if_stale()
 
     def _need_parts_if_stale(self) -> None:
+        """Prevent a quiet turn if `placement` has to re-evaluate the script lease."""
         if self.placement.is_stale:
             self._quiet.need_parts()
 
@@ -224,8 +226,8 @@ class Replica:
                 hello = self.hello()
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, hello, self.raft.leader))
             case StatusRequest():
-                seen = {"with_values": sees_values(key), "with_private": sees_private_status(key)}
-                status = msgspec.to_builtins(self.status(request.log, request.until, **seen))
+                visibility = {"with_values": sees_values(key), "with_private": sees_private_status(key)}
+                status = msgspec.to_builtins(self.status(request.log, request.until, **visibility))
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, status, self.raft.leader))
             case RecentEvents():
                 kept = self._publisher.recent(request.count, only_hooks=request.only_hooks)
@@ -247,7 +249,7 @@ class Replica:
             case Commands() if self._parts.compaction.is_overrun:
                 why = "busy: its log grows faster than it can write snapshots"
                 self._refuse(client, request.id, why, leader=self.raft.leader)
-            case _ if self.placement.differs and (why := self._distrust(request)):
+            case _ if self.placement.differs and (why := self._divergence_refusal(request)):
                 self._refuse(client, request.id, why, leader=self.raft.leader)
             case _:
                 self.pending.request(client, request, batch, now=self._turn.now, key=key)
@@ -262,10 +264,10 @@ class Replica:
         former = {
             node: [each.client for each in left] for node, left in self._options.addresses.former(current).items()
         }
-        rare = {"barred": current.barred, "former": former, "refusal": self.generations.refusal()}
-        return hello | {name: each for name, each in rare.items() if each}
+        optional = {"barred": current.barred, "former": former, "refusal": self.generations.refusal()}
+        return hello | {name: each for name, each in optional.items() if each}
 
-    def _distrust(self, request: Any) -> str:
+    def _divergence_refusal(self, request: Any) -> str:
         """Return why this node must not answer a read or begin a backup; empty if it may, and for other requests."""
         if isinstance(request, Queries):
             return self.comparison.refusal(request.machine)
@@ -281,11 +283,11 @@ class Replica:
         Never call this while a `Ready` is carried out: a finished snapshot of the leader would change the log under it.
         """
         is_awaited = self.raft.log.commit_index > self.raft.log.stable_index or self.pending.watches.is_waiting
-        self._count_writes()
+        self._complete_writes()
         if self._parts.compaction.handle_disk_events() or is_awaited:
             self._quiet.need_parts()
 
-    def _count_writes(self) -> None:
+    def _complete_writes(self) -> None:
         """Send the responses of completed writes, then report the writes to the core."""
         for place, id in enumerate(self._environment.disk.completed()):
             write = self._waiting.popleft()
@@ -309,7 +311,7 @@ class Replica:
         return event
 
     def stop_hooks(self) -> None:
-        """Order the scripts of a clean stop: `leader` is ended, then `stop` or `follower` runs."""
+        """Order the hooks of a clean stop: the job is ended, then the stop hook or the follower hook runs."""
         self.lease_holder.stop()
 
     def digests_to_keep(self, wait: Callable[[], object]) -> Digests | None:
@@ -338,7 +340,7 @@ class Replica:
             if is_quiet and ready.write is None:
                 break  # Only a completed write would lead to another one.
 
-        # 3. Run the parts: apply entries, answer clients, and order scripts.
+        # 3. Run the parts: apply entries, answer clients, and order hooks.
         if is_quiet:
             self._run_script_lease_alone()
         else:
@@ -372,7 +374,7 @@ class Replica:
         self.deadline = min(self.raft.deadline, placement.deadline, self._parts_deadline)
 
     def _run_parts(self) -> None:
-        """Run the jobs and the late parts, and plan the next turn."""
+        """Run the jobs of the `Worker` and the late parts, and plan the next turn."""
         self._run_jobs()
         invariants.check(self.raft)
         now = self._environment.clock.now_ms()
@@ -386,7 +388,7 @@ class Replica:
             self._quiet.need_parts(min(self._parts_deadline, parts.due_at()))
 
     def _run_jobs(self) -> None:
-        """Apply entries, and answer reads and watches, until the budget is spent."""
+        """Run the jobs of the `Worker`: apply entries, and answer reads and watches, until the budget is spent."""
         applied = self.raft.log.last_applied
         last = self.raft.log.last_index
         self.busy = self._worker.run(self._turn.is_late) or self.busy
@@ -428,18 +430,19 @@ class Replica:
         if ready.write is not None:
             self._waiting.append(ready.write)
             self._environment.disk.submit(ready.write)
-            self._count_writes()  # Responses of a small write need not wait for the state machines.
+            self._complete_writes()  # Responses of a small write need not wait for the state machines.
 
     def _send(self, messages: list[tuple[NodeId, Message]]) -> None:
         for target, message in messages:
             if isinstance(message, Heartbeat):
-                self._heartbeat("sent", target, message.round)
+                self._note_heartbeat("sent", target, message.round)
             if isinstance(message, InstallSnapshot):
                 self._parts.compaction.fetch(target, message)
             elif not self._environment.network.send(target, message):
                 self.raft.unreachable(target)
 
-    def _heartbeat(self, what: str, peer: NodeId, number: int) -> None:
+    def _note_heartbeat(self, what: str, peer: NodeId, number: int) -> None:
+        """Note that a heartbeat was "sent" or "received", and publish that if such events are enabled."""
         self._parts.compaction.after_heartbeat = True
         if self.heartbeats:
             self._publisher.publish(HeartbeatEvent(what=what, peer=peer, round=number))
@@ -474,6 +477,7 @@ class Replica:
                 self._log("INFO", f"version {schema.version} of the state machine {name} is enabled now")
 
     def _report_applied(self, entry: Entry, result: Result) -> None:
+        """Tell the waiting client, the parts and the subscribers that an entry is applied."""
         self.pending.applied(entry, result)
         self.comparison.applied(entry, result, self._turn.now)
         self._parts.query_watches.applied(entry)
@@ -521,12 +525,13 @@ class Replica:
         if change.leader is not None:
             self._parts.leaderless.end()
             self.generations.found_leader(self._turn.now)
-        # `placement` is the part that decides on scripts. When `_run_parts` runs it later in this turn, it calls
+        # `placement` is the part that decides on hooks. When `_run_parts` runs it later in this turn, it calls
         # `LeaseHolder.advance`, which orders the hooks that are due.
         self.placement.role_changed(change.reason)
         self.publish_status()
 
     def _report(self, note: Note) -> None:
+        """Log and publish a note of the core. Lines about lost heartbeat rounds are rate-limited."""
         if note.kind in forks.NOTES:
             self.generations.forked(note, self._turn.now)
             return

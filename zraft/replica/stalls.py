@@ -53,15 +53,15 @@ class StallDetector:
         if not isinstance(leader, Leader) or now < self._looked_at + interval_ms / 2:
             return
         passed_ms = min(now - self._looked_at, 2 * interval_ms)  # A pause of the leader is not the fault of a member.
-        before = self._marks if self._term == self._raft.term else {}
+        previous_marks = self._marks if self._term == self._raft.term else {}
         self._term = self._raft.term
         self._looked_at = now
-        if before and _have_all(before, leader, self._raft.log.last_index):
+        if previous_marks and _are_all_up_to_date(previous_marks, leader, self._raft.log.last_index):
             return
         self._marks = {}
         for node in self._raft.memberships.current.members:
             progress = leader.progress.get(node)
-            mark = before.get(node)
+            mark = previous_marks.get(node)
             if mark is None or mark.progress is not progress:
                 mark = _Mark(progress, is_refilled=mark is not None)
             self._marks[node] = mark
@@ -69,7 +69,7 @@ class StallDetector:
             self._update(node, mark, passed_ms if is_behind and self._gets_entries(node, leader) else 0.0)
 
     def of(self, node: NodeId) -> StallReason | None:
-        """Return why a member does not help this leader to commit; None if it does, or if this node does not lead."""
+        """Return why a member does not help this leader to commit; None if it helps, or if this node does not lead."""
         leader = self._raft.role
         if not isinstance(leader, Leader):
             return None
@@ -92,10 +92,12 @@ class StallDetector:
         return [_stuck_line(node, mark) for node, mark in self._marks.items() if self.of(node) is StallReason.STUCK]
 
     def _gets_entries(self, node: NodeId, leader: Leader) -> bool:
+        """Return whether a member can be expected to make progress: it answers, and the leader sends it entries."""
         progress = leader.progress.get(node)
         return progress is None or (leader.reconfiguration.answers(node) and not self._why_unfit(progress))
 
     def _update(self, node: NodeId, mark: _Mark, passed_ms: float) -> None:
+        """Reset a member's waiting time if it has made progress, or else add `passed_ms`; log if it gets stuck."""
         progress = mark.progress
         log = self._raft.log
         index = log.stable_index if progress is None else progress.match_index
@@ -110,11 +112,11 @@ class StallDetector:
             mark.waited_ms += passed_ms
         mark.index = index
         mark.offset = offset
-        if mark.waited_ms and not mark.is_stuck and mark.waited_ms >= self._patience_ms(progress):
+        if mark.waited_ms and not mark.is_stuck and mark.waited_ms >= self._stuck_after_ms(progress):
             mark.is_stuck = True
             self._log("WARNING", _stuck_line(node, mark))
 
-    def _patience_ms(self, progress: Progress | None) -> float:
+    def _stuck_after_ms(self, progress: Progress | None) -> float:
         """Return how long a member may make no progress. Slow disks and snapshot pieces add their time."""
         piece = 0 if progress is None or progress.snapshot is None else min(CHUNK_BYTES_MAX, progress.snapshot.size)
         slow_ms = 2 * self._raft.disk_allowance_ms + piece / SLOW_BYTES_PER_MS
@@ -144,7 +146,7 @@ class StallDetector:
         return StallReason.LACKS_MACHINE if self._raft.is_unfit(progress.machines) else None
 
 
-def _have_all(marks: dict[NodeId, _Mark], leader: Leader, last: Index) -> bool:
+def _are_all_up_to_date(marks: dict[NodeId, _Mark], leader: Leader, last: Index) -> bool:
     """Return whether each member had the whole log at the last look, and has lost nothing since."""
     for node, mark in marks.items():  # A plain loop, since each heartbeat of an idle leader asks this.
         if mark.index != last or mark.progress is not leader.progress.get(node):

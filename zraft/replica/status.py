@@ -62,7 +62,7 @@ class StatusReporter(msgspec.Struct):
         """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one).
 
         Without values, its entries and warnings show no data of the machines. Without the private parts, the status
-        has no `Confidential` warning and no output of a script.
+        has no `Confidential` warning and no output of a hook.
         """
         raft = self.raft
         role = self.raft.role
@@ -145,6 +145,7 @@ class StatusReporter(msgspec.Struct):
         return own + lost + waiting + log_text.different_pythons(self.raft.id, self.raft.settings.python, pythons)
 
     def _election_timer_ms(self) -> int:
+        """Return the time since the election timer was reset; for a leader, since the last confirmed heartbeat."""
         role = self.raft.role
         since = role.rounds.confirmed_sent_at if isinstance(role, Leader) else role.timer_from
         return max(0, int(self.environment.clock.now_ms() - since))

@@ -228,7 +228,7 @@ def test_revocation_that_comes_with_a_snapshot_ends_a_watch() -> None:
     pending = cluster.follower.replica.pending
     waiting = watch(cluster, cluster.follower, Watch(0, [(b"a", b"b")]), b"gone")
     cluster.run(10)
-    pending.watches._lonely_at = lambda now: now + 1_000
+    pending.watches._leaderless_timeout_at = lambda now: now + 1_000
     cluster.isolate(cluster.follower.id)
     cluster.change(Revoke("gone"))
     while cluster.leader.replica.raft.log.first_index <= cluster.follower.replica.raft.log.last_index + 2:

@@ -13,7 +13,7 @@ from zraft.raft.types import Index
 from zraft.wire.requests import Answer
 
 KEPT_MAX = 1 << 16
-"""So many checksums are kept at least, and sent at most: over ten seconds of the busiest cluster, in 256 KiB."""
+"""How many checksums are kept at least, and sent at most: over ten seconds of the busiest cluster, in 256 KiB."""
 SIZE = 4
 """Bytes of one checksum."""
 PICKLES_MAX = 512
@@ -44,7 +44,7 @@ def checksum_of(result: Result, *, may_pickle: bool = False) -> bytes:
 
 
 class Checksums:
-    """The checksums of the answers to the entries from `first` to `last`, starting after the index `after`."""
+    """The checksums of the answers to the entries from `first` to `last`. The first entry is the one after `after`."""
 
     def __init__(self, after: Index) -> None:
         self.first: Index = after + 1

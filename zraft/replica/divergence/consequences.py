@@ -26,14 +26,14 @@ class Consequences(msgspec.Struct):
 
     def __call__(self, difference: Difference) -> None:
         """Handle a change of `differences`."""
-        standing = self.differences.by_machine
+        current = self.differences.by_machine
         refusal = self.differences.refusal
         self.placement.set_differs(differs=bool(refusal()))
         event = DifferenceEvent(
-            what="found" if difference.machine in standing else "ended",
+            what="found" if difference.machine in current else "ended",
             machine=difference.machine,
             text=difference.text,
-            standing=msgspec.to_builtins(list(standing.values())),
+            standing=msgspec.to_builtins(list(current.values())),
         )
         self.publisher.publish(event)
         self.publish_status()

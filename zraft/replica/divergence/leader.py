@@ -7,6 +7,9 @@ others do.
 It also compares states by itself: those of the machines that any node reports as used. It does so at an interval, and
 soon after its election, since another node answers queries from then on. If no machine was used, it appends nothing.
 
+A *dispute* is an entry whose checksums differ. A *poll* is a comparison of states in progress. Each ends in a
+`Finding`, which has the value of each node, and names the majority if there is one.
+
 Everything here belongs to one term. A node keeps its checksums until a leader is done with them, so the next leader
 can continue.
 """
@@ -84,6 +87,7 @@ class Referee:
         self._reports: dict[NodeId, Report] = {}
         """The newest report of each node."""
         self._compared: dict[NodeId, Index] = {}
+        """For each node, the entry up to which its checksums are compared, so that it need not send them again."""
         self._disputes: dict[str, _Dispute] = {}
         """The open disputes about checksums, by state machine."""
         self._findings: dict[tuple[str, str], Finding] = {}
@@ -97,6 +101,7 @@ class Referee:
         self._used_due: float | None = None if every_ms else inf
         """When to compare the used machines next; None until this leader is established."""
         self._ask_at = 0.0
+        """When to send the next inquiry."""
 
     # -- input ---------------------------------------------------------------------------------------------------------
 
@@ -118,10 +123,10 @@ class Referee:
         """Dispute the first unexplained mismatch of each machine; return up to which entry nothing is left to do."""
         checksums = self._own.checksums
         compared = min(report.first + len(report.checksums) // SIZE - 1, checksums.last)
-        both = [self._reports[name] for name in (node, self._raft.id) if name in self._reports]
-        explained = {each.machine for known in both for each in known.differences}
+        both_reports = [self._reports[name] for name in (node, self._raft.id) if name in self._reports]
+        explained = {each.machine for known in both_reports for each in known.differences}
         for index, machine in checksums.mismatches(report.first, report.checksums):
-            if machine in explained or any(index <= known.verified.get(machine, 0) for known in both):
+            if machine in explained or any(index <= known.verified.get(machine, 0) for known in both_reports):
                 continue
             explained.add(machine)
             compared = min(compared, index - 1)
@@ -176,7 +181,7 @@ class Referee:
             self.compare_states(DigestOrder(RECHECK_MS, tuple(sorted(self._recheck))), now)
             self._recheck = self._recheck if self._poll is None else set()
         if now >= self._ask_at:
-            self._ask(now)
+            self._send_inquiries(now)
         return verification
 
     def _compare_used(self, now: float) -> None:
@@ -191,45 +196,50 @@ class Referee:
         """Make the next call of `turn` send an inquiry to all nodes."""
         self._ask_at = 0.0
 
-    def _ask(self, now: float) -> None:
+    def _send_inquiries(self, now: float) -> None:
+        """Send an inquiry to each node that can compare states, and answer it for this node too."""
         self._ask_at = now + EVERY_MS
         members = self._raft.memberships.current.members
         self._reports = {node: report for node, report in self._reports.items() if node in members}
         disputed = tuple(dispute.at for dispute in self._disputes.values())
         wanted = (disputed, 0 if self._poll is None else self._poll.at, tuple(self._findings.values()))
-        for node in [*filter(self._understands, self._raft.peers), self._raft.id]:
+        for node in [*filter(self._can_compare, self._raft.peers), self._raft.id]:
             inquiry = Inquiry(self._raft.term, self._compared.get(node, 0), *wanted)
             if node == self._raft.id:
                 self.take(node, self._own.answer(inquiry), now)
             else:
                 self._network.send(node, inquiry)
 
-    def _understands(self, peer: NodeId) -> bool:
+    def _can_compare(self, peer: NodeId) -> bool:
+        """Return whether a peer's version of zraft can compare states."""
         return self.leader.progress[peer].compares
 
-    def _is_there(self, node: NodeId) -> bool:
-        return node == self._raft.id or (self._understands(node) and self.leader.reconfiguration.answers(node))
+    def _is_responsive(self, node: NodeId) -> bool:
+        """Return whether a node can compare states, and answers this leader."""
+        return node == self._raft.id or (self._can_compare(node) and self.leader.reconfiguration.answers(node))
 
     # -- counting ------------------------------------------------------------------------------------------------------
 
     def _decide(self, machine: str, dispute: _Dispute, now: float) -> None:
         """Tally the checksums of a disputed entry. Without a majority, the dispute stays open for missing nodes."""
         missing = [node for node in self._raft.memberships.current.members if node not in dispute.values]
-        if now < dispute.due and any(map(self._is_there, missing)):
+        if now < dispute.due and any(map(self._is_responsive, missing)):
             return
         values = {node: value for node, value in dispute.values.items() if value}
         # Two nodes that have diverged earlier may give the same answer by chance. That must not outvote a third.
-        parted = [
+        diverged_earlier = [
             node
             for node, report in self._reports.items()
             if any(each.machine == machine and each.at < dispute.at for each in report.differences)
         ]
-        finding = Finding(machine, ANSWERS, dispute.at - 1, dispute.at, values, self._majority(values, parted))
+        finding = Finding(
+            machine, ANSWERS, dispute.at - 1, dispute.at, values, self._majority(values, diverged_earlier)
+        )
         if self._findings.get((machine, ANSWERS)) != finding:
             self._findings[machine, ANSWERS] = finding
             self._ask_at = now
-        is_void = machine not in self._own.differences and now >= dispute.due + EVERY_MS  # As after equal digests.
-        if finding.majority or not missing or is_void:
+        is_obsolete = machine not in self._own.differences and now >= dispute.due + EVERY_MS  # As after equal digests.
+        if finding.majority or not missing or is_obsolete:
             del self._disputes[machine]
 
     def _majority(self, values: Mapping[NodeId, bytes], without: Collection[NodeId] = ()) -> tuple[NodeId, ...]:
@@ -244,11 +254,11 @@ class Referee:
         """Return the members whose digests may still come."""
         missing = [node for node in self._raft.memberships.current.members if node not in poll.digests]
         is_early = now < poll.began + SILENCE_MS
-        coming = [node for node in missing if self._is_there(node) and not self._why_never(node, poll)]
+        coming = [node for node in missing if self._is_responsive(node) and not self._why_stalled(node, poll)]
         return [node for node in missing if node in coming or (is_early and not self._is_old(node))]
 
-    def _why_never(self, node: NodeId, poll: _Poll) -> str:
-        """Return why a member does not get to the entry of a comparison, although it answers; empty if it may."""
+    def _why_stalled(self, node: NodeId, poll: _Poll) -> str:
+        """Return why a member that answers cannot reach the entry of a comparison; empty if it can."""
         why = self._stalls.of(node)
         progress = self.leader.progress.get(node)
         if why in _GETS_NO_ENTRIES and (progress is None or progress.match_index < poll.at):
@@ -260,10 +270,12 @@ class Referee:
         return "" if quorum.tally(helps, current) is quorum.Tally.WON else "waits for a majority that gets further"
 
     def _is_old(self, node: NodeId) -> bool:
+        """Return whether a node is known to run a version that cannot compare states."""
         progress = self.leader.progress.get(node)
         return progress is not None and progress.feature_level is not None and not progress.compares
 
     def _conclude(self, poll: _Poll) -> Verification:
+        """Record a finding for each machine of a poll, and return the result for ``zraft verify``."""
         members = self._raft.memberships.current.members
         known = {node: poll.digests[node].machines for node in members if node in poll.digests}
         findings = []
@@ -289,6 +301,6 @@ class Referee:
             return digests.failure or (f"has no machine {', '.join(lacking)}" if lacking else "")
         if self._is_old(node):
             return "runs a version of zraft before 0.4"
-        if not self._is_there(node):
+        if not self._is_responsive(node):
             return StallReason.UNHEARD.value
-        return self._why_never(node, poll) or "did not finish in time"
+        return self._why_stalled(node, poll) or "did not finish in time"

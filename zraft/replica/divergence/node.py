@@ -10,8 +10,9 @@ are compared:
 
 The leader only collects and counts (`leader`). Each node decides for itself what a finding means for it. If it differs
 from a majority that agrees, it does not lead while another node can, and answers no reads of that machine. If no
-majority agrees, no node is known to be wrong, and all go on. A difference ends only when the state of the node is found
-to be that of a majority. It is recorded as an event, so that it outlasts a restart, and goes with the data directory.
+majority agrees, no node is known to be wrong, and all go on. A `Difference` is the record of a divergence in one
+machine. It ends only when the state of the node is found to be that of a majority. It is recorded as an event, so it
+outlasts a restart, and is deleted with the data directory.
 
 Nothing of this is part of the replicated state, so it needs no feature level. Older nodes are not asked.
 """
@@ -80,6 +81,7 @@ class Comparison:
         self.differences = known.by_machine
         self.refusal = known.refusal
         self._verified: dict[str, Index] = {}
+        """For each machine, the last entry at which this node's state was found to be that of the majority."""
         self._is_fresh = True
         """Whether this node has not reported since it started or installed a snapshot; see `Report`."""
         self._reported: Index = 0
@@ -112,8 +114,9 @@ class Comparison:
         if order is None or any(
             each.data for each in self._raft.log.unapplied(EntryKind.TICK) if each.index > entry.index
         ):
-            return  # A node that catches up has many old orders before it.
-        self._digests, self._digesting_until = Digests(entry.index), now + order.within_ms
+            return  # Only the newest order counts, because a node that catches up applies many old ones.
+        self._digests = Digests(entry.index)
+        self._digesting_until = now + order.within_ms
         self._is_automatic = bool(order.machines)
         self._usage.ordered(entry.id, order.machines)
         self._digester.begin(entry.index, partial(self._machines.digests, order.machines))
@@ -150,9 +153,11 @@ class Comparison:
         for finding in inquiry.findings:
             self._take(finding)
         checksums = self.checksums
-        # The leader may speak of an earlier process, whose replay of the log can have had other answers.
+        # The leader's index may refer to an earlier process, whose replay of the log can have had other answers.
         self._compared = max(self._compared, min(inquiry.compared, self._reported))
-        self._reported, is_fresh, self._is_fresh = checksums.last, self._is_fresh, False
+        self._reported = checksums.last
+        is_fresh = self._is_fresh
+        self._is_fresh = False
         return Report(
             inquiry.term,
             *checksums.after(self._compared),
@@ -165,6 +170,7 @@ class Comparison:
         )
 
     def _digests_at(self, index: Index) -> Digests | None:
+        """Return the digests of an entry, or a failure if this node has missed it; None if they may still come."""
         if index == self._digests.at:
             return self._digests if index and self._digesting_until == inf else None
         has_passed = 0 < index <= self._machines.index
@@ -189,6 +195,7 @@ class Comparison:
             self._differ(found)
 
     def _own_value(self, finding: Finding) -> bytes:
+        """Return this node's checksum or digest for the entry of a finding; empty if it has none."""
         if finding.seen_in != STATE:
             return self.checksums.of(finding.at)
         return self._digests.machines.get(finding.machine, b"") if self._digests.at == finding.at else b""

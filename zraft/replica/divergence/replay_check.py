@@ -39,11 +39,13 @@ class ReplayCheck:
         self.is_comparing = False
         """Whether the digests of the replayed state are being computed, so that `turn` must be called."""
         self._until = inf
+        """When to give up the comparison."""
         self.warnings: list[str] = []
 
     def compare(self, now: float) -> None:
         """Begin to make the digests of the present state."""
-        self.is_comparing, self._until = True, now + WITHIN_MS
+        self.is_comparing = True
+        self._until = now + WITHIN_MS
         self._digester.begin(self.at, partial(self._machines.digests, self._before.machines))
 
     def turn(self, now: float) -> None:

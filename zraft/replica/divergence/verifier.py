@@ -68,7 +68,9 @@ class Verifier:
     @property
     def due_at(self) -> float:
         """The time at which `turn` has work, even if no further message arrives."""
-        return -inf if self._own.is_digesting else inf if self._referee is None else self._referee.due_at
+        if self._own.is_digesting:
+            return -inf
+        return inf if self._referee is None else self._referee.due_at
 
     def turn(self, now: float) -> None:
         """Report finished digests, and run the referee as leader. No deadline is needed: heartbeats cause turns."""
@@ -82,6 +84,7 @@ class Verifier:
             self._newest = referee.turn(now) or self._newest
 
     def _present_referee(self) -> Referee | None:
+        """Return the referee of this term, and create it if needed; None if this node does not lead."""
         role = self._raft.role
         if not isinstance(role, Leader):
             self._referee = None

@@ -1,4 +1,7 @@
-"""All that the script lease uses of Raft. The core provides it in a node, and an oracle in the explorer."""
+"""The interface through which the script lease uses Raft.
+
+In a node, the core implements it. The explorer, a model checker among the tests, has a simple stand-in.
+"""
 
 from typing import Protocol
 
@@ -8,7 +11,7 @@ from zraft.wire.scriptlease import LeaseState
 
 
 class AppliedLog(Protocol):
-    """The state that the applied entries have made."""
+    """The part of the replicated state that the script lease reads."""
 
     lease_state: LeaseState
 
@@ -20,7 +23,9 @@ class Consensus(Protocol):
     term: Term
     settings: Settings
     gone: EndedLeader
+    """The newest leader whose process is known to have ended."""
     is_leader_unproven: bool
+    """Whether the leader's heartbeats say that it has not yet shown that it can run the job."""
 
     @property
     def role_name(self) -> Role:
@@ -32,7 +37,7 @@ class Consensus(Protocol):
 
     @property
     def confirmed_leader(self) -> NodeId | None:
-        """The same, unless that is an interim leader."""
+        """The leader of the current term; None for an interim leader, which may soon hand over to a better node."""
 
     @property
     def confirmed_at(self) -> float:

@@ -1,8 +1,8 @@
 """Tracks whether the service of the last script lease is down, for a node with a power-off hook. No I/O.
 
-See step 10 in `zraft.hooks.deciding.guarantee`. The *holder* is the node of the last lease in the log. A leader
-acquires its own lease only once that holder is dealt with, so if the leader fails meanwhile, the next one finds the
-same holder.
+See step 10 in `zraft.hooks.deciding.guarantee`. Here, the *holder* is the lease holder of the last lease in the log. A
+leader acquires its own lease only once it no longer has to wait for that holder. So if the leader fails meanwhile, the
+next one finds the same holder.
 """
 
 from math import inf
@@ -31,7 +31,7 @@ class Contact(NamedTuple):
 
 
 class LastHolder:
-    """Collects the evidence on the holder. Without a power-off hook, it awaits none."""
+    """Collects the evidence that the holder's service is down. Without a power-off hook, none is needed."""
 
     def __init__(self, raft: Consensus, machines: AppliedLog, scheduler: HookScheduler, notices: LeaseNotices) -> None:
         self._raft = raft
@@ -41,9 +41,9 @@ class LastHolder:
         self._has_hook = scheduler.settings.has_power_off
         self._contacts: dict[NodeId, Contact] = {}
         self._clean_term: Term = 0
-        """The newest lease whose service has stopped, by a report of its holder or by a proved stop of the job."""
+        """The term of the newest lease whose service has stopped, by its holder's report or by a proved job stop."""
         self.powered_off_term: Term = 0
-        """The lease whose holder the hook has powered off, as long as that holder stays silent."""
+        """The term of the lease whose holder the hook has powered off, as long as that holder stays silent."""
 
     def contact(self, node: NodeId) -> Contact:
         """Return what was last heard of a node."""
@@ -55,7 +55,7 @@ class LastHolder:
         self._contacts[node] = before._replace(heard_at=now, term=max(before.term, term))
         lease = self._earlier_lease
         if lease is not None and lease.node == node:
-            self.powered_off_term = 0  # The hook has lied, or the host is back and can speak for itself.
+            self.powered_off_term = 0  # The power-off has not worked, or the host is back and reports for itself.
 
     def reported(self, node: NodeId, term: Term, report: Report) -> None:
         """Note the condition that a node has reported in `term`."""
@@ -70,7 +70,10 @@ class LastHolder:
             self._clean_term = lease.term
 
     def follow_stop(self) -> None:
-        """Remember a proved stop of the job beyond its end. The proof includes the holder's follower hook."""
+        """Record a proved stop of the job, so that it still counts after the next start.
+
+        The proof includes that the holder's follower hook has succeeded.
+        """
         lease_state = self._machines.lease_state
         stop = lease_state.standing_stop
         if stop is not None and stop.is_proved and lease_state.held is not None:
@@ -78,6 +81,7 @@ class LastHolder:
 
     @property
     def _earlier_lease(self) -> ScriptLease | None:
+        """The last lease, if it is of an earlier term and this node has a power-off hook."""
         held = self._machines.lease_state.held
         if not self._has_hook or held is None or held.lease.term >= self._raft.term:
             return None
@@ -95,9 +99,9 @@ class LastHolder:
 
     @property
     def awaited(self) -> ScriptLease | None:
-        """The last lease, if time alone does not end the wait for it.
+        """The last lease, if a leader needs evidence that its service is down; otherwise None.
 
-        Time does for a holder without the hook, and for one that an operator has removed.
+        For a holder without a power-off hook, and for one that an operator has removed, the lease only has to expire.
         """
         lease = self._earlier_lease
         if lease is None or self.is_down or not self.contact(lease.node).has_hook:

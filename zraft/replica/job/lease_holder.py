@@ -3,14 +3,15 @@
 Every hook starts here, also that of a follower. `placement` passes a role change to `role_changed`, and calls `advance`
 later in the turn, which sends the guard the orders for the hooks that are due.
 
-The script lease of a term permits its holder to run the `leader` script. `zraft.hooks.deciding.guarantee` proves that
-two `leader` scripts never run at once, and the comments here name the steps of that proof.
-`zraft.wire.scriptlease` defines what the log says of a lease. Whether a node *should* run the script is the job of
-`placement`.
+The script lease of a term permits the lease holder to run the job. `zraft.hooks.deciding.guarantee` proves that
+the job never runs on two nodes at once, and the comments here name the steps of that proof.
+`zraft.wire.scriptlease` defines what the log says of a lease. `placement` decides whether a node *should* run the job.
 
-The next leader normally waits until the old lease has run out. To spare it that wait, the holder draws two secrets, and
-the log gets their hashes. Its guard later reveals one in a *notice*: `released` proves that the script has ended, and
-`died` that the node's process has too.
+The next leader normally waits until the old lease has expired. To spare it that wait, the lease holder draws two
+secrets, and the log gets their hashes. A *claim* is a term with its two secrets. The guard later reveals one secret in
+a *notice*: `released` proves that the job has ended, and `died` that the node's process has too.
+
+While hooks are paused, the lease has no deadline, so that the job keeps running. Such a lease is *unbounded*.
 """
 
 from collections.abc import Callable
@@ -39,9 +40,9 @@ RENEWALS_PER_HEARTBEAT = 2
 
 
 class LeaseHolder:
-    """Acquires, renews and releases the script lease, which lets one node run the `leader` script.
+    """Acquires, renews and releases the script lease, which lets one node run the job.
 
-    `draw_secret` returns so many unpredictable bytes. After any input, call `settle` and `advance`.
+    `draw_secret` returns the given number of unpredictable bytes. After any input, call `settle` and `advance`.
     """
 
     def __init__(
@@ -73,15 +74,15 @@ class LeaseHolder:
         self._claim: Claim | None = None
         """The newest requested lease; None once the guard has its secrets, or they were published."""
         self._guard_claim = Claim(0, b"", b"")
-        """The claim whose secrets the guard has. The `leader` script may run again under it."""
+        """The claim whose secrets the guard has. The job may run again under it."""
         self._leader_run = 0
-        """Number of the newest run of the `leader` script."""
+        """Number of the newest run of the job."""
         self._guard_deadline = -inf
         """Deadline of the lease as last sent to the guard."""
-        self._unbounded = past.unbounded
+        self._unbounded_proof = past.unbounded
         """Proof that an unbounded lease of an earlier process has ended; valid once this process has cleaned up."""
         self._guard_unbounded = False
-        """Whether the guard was told that the lease has no deadline, because scripts are paused."""
+        """Whether the guard was told that the lease has no deadline, because hooks are paused."""
         self._bounded_at = -1
         """`LeaseState.changes` when this node proposed an entry that gives the lease a deadline again."""
         self._removed_holder: tuple[Term, float] = (0, inf)
@@ -96,7 +97,7 @@ class LeaseHolder:
     # -- input ---------------------------------------------------------------------------------------------------------
 
     def role_changed(self, reason: str) -> None:
-        """Handle a new role or term; scripts get `reason` as ZRAFT_REASON."""
+        """Handle a new role or term; hooks get `reason` as ZRAFT_REASON."""
         raft = self._raft
         self._reason = reason
         if raft.leader is not None and raft.leader != raft.id:
@@ -120,13 +121,14 @@ class LeaseHolder:
             self.power_off.reported(event, self._clock.now_ms())
         if self.power_off.is_enabled and not self._scheduler.node_condition.is_clean:
             return event  # Only a cleanup that has succeeded proves anything (step 10).
-        if self._unbounded is not None and event and event.event in CLEANERS and event.is_over:
-            # The cleanup script started when nothing was left of the scripts of earlier guards.
-            self.notices.prove(self._unbounded, is_clean=event.state == HookState.ENDED)
-            self._unbounded = None
+        if self._unbounded_proof is not None and event and event.event in CLEANERS and event.is_over:
+            # The cleanup started only after all processes of earlier guards' hooks had exited.
+            self.notices.prove(self._unbounded_proof, is_clean=event.state == HookState.ENDED)
+            self._unbounded_proof = None
         return event
 
     def _is_end_of_lease(self, report: GuardReport) -> bool:
+        """Return whether a report shows that the guard has ended the lease: by release, deadline or its own cleanup."""
         match report:
             case Released():
                 return report.term == self._raft.term
@@ -135,7 +137,7 @@ class LeaseHolder:
         return isinstance(report, RunReport) and report.seq in self._scheduler.runs.automatic_cleanup
 
     def restart(self) -> None:
-        """Have the guard replace the `leader` script under its lease, if it has that of this term."""
+        """Have the guard restart the job under the same lease, if the guard has the lease of this term."""
         for order in self._scheduler.restart(self._node_role(may_start=True)):
             self._send_order(order)
 
@@ -161,7 +163,7 @@ class LeaseHolder:
         self.has_called_core = True
 
     def stop(self) -> None:
-        """Order the scripts of a clean stop."""
+        """Order the hooks of a clean stop."""
         for order in self._scheduler.stop(self._node_role(may_start=False)._replace(reason="shutdown")):
             self._send_order(order)
         self._release_unused_claim()
@@ -176,10 +178,10 @@ class LeaseHolder:
         self._release_unused_claim()
 
     def advance(self, now: float, *, may_start: bool, may_restart: bool = True) -> None:
-        """Acquire, renew or lose the lease, and order the scripts that are due.
+        """Acquire, renew or lose the lease, and order the hooks that are due.
 
-        An unfit node has no `may_start`. Without `may_restart`, a service that exits with 0 is not started again.
-        `deadline` is then when to call this again, which is at the latest when the guard would end the script.
+        `may_start` is False on an unfit node. Without `may_restart`, a service that exits with 0 is not started again.
+        `deadline` is then when to call this again, which is at the latest when the guard would end the job.
         """
         self.deadline = inf
         if self._machines.lease_state.is_stopped:
@@ -192,19 +194,19 @@ class LeaseHolder:
         role = self._node_role(may_start=may_start)._replace(may_restart=may_restart)
         for order in self._scheduler.observe(role, now):
             self._send_order(order)
-        # The orders may have ended a lease, so the role is taken anew.
+        # The orders may have ended a lease, so the role is computed again.
         wants_lease = self._scheduler.wants_lease(self._node_role(may_start=may_start), now)
         if wants_lease:
             self._request_lease(now)
         if self.power_off.is_enabled:
-            self._deal_with_holder(role, now, wants_lease=wants_lease and self._claim is None)
+            self._advance_power_off(role, now, wants_lease=wants_lease and self._claim is None)
         self._follow_pause()
         self._restore_deadline(now)
         self.deadline = min(self.deadline, self._scheduler.deadline)
         if self._leads and self._guard_has_lease:
             self.deadline = min(self.deadline, self._guard_deadline)
 
-    def _deal_with_holder(self, role: NodeRole, now: float, *, wants_lease: bool) -> None:
+    def _advance_power_off(self, role: NodeRole, now: float, *, wants_lease: bool) -> None:
         """Start or kill the power-off hook (step 10)."""
         self.last_holder.follow_stop()
         for order in self.power_off.advance(role, self.elected[1], now, wants_lease=wants_lease):
@@ -213,6 +215,7 @@ class LeaseHolder:
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
 
     def _keep_lease(self, now: float) -> None:
+        """Renew the lease, or step down if no quorum has answered before its deadline."""
         if now >= self._script_deadline() and not self._machines.lease_state.paused:
             self._raft.step_down("quorum_lost", now)
             self.has_called_core = True
@@ -220,21 +223,21 @@ class LeaseHolder:
             self._renew(self._script_deadline())
 
     def _node_role(self, *, may_start: bool) -> NodeRole:
+        """Return the role of this node, as the scheduler of the hooks needs it."""
         raft = self._raft
         lease_state = self._machines.lease_state
         term = self._scheduler.life.lease_term
-        is_ousted = raft.is_removed and term > 0  # A removed node never learns that the pause has ended.
-        # The lease ended before the pause.
-        is_over = term == self._guard_claim.term > 0 and not lease_state.keeps_script_running(term)
+        is_removed_holder = raft.is_removed and term > 0  # A removed node never learns that the pause has ended.
+        ended_before_pause = term == self._guard_claim.term > 0 and not lease_state.keeps_script_running(term)
         return NodeRole(
             role=raft.role_name,
             term=raft.term,
             leader=raft.confirmed_leader,
             established=raft.is_established,
             commit_index=raft.commit_index,
-            reason="removed" if is_ousted else self._reason,
+            reason="removed" if is_removed_holder else self._reason,
             holds_lease=raft.is_established and self.holds_lease,  # Step 4: only a committed lease counts.
-            paused=lease_state.paused and not (is_ousted or is_over),
+            paused=lease_state.paused and not (is_removed_holder or ended_before_pause),
             may_start=may_start,
             is_leader_unproven=raft.is_leader_unproven,
         )
@@ -255,7 +258,7 @@ class LeaseHolder:
 
     @property
     def unbounded_holder(self) -> NodeId | None:
-        """The member whose script may still run without a deadline. Only an operator may remove it (step 7)."""
+        """The member whose job may still run without a deadline. Only an operator may remove it (step 7)."""
         held = self._machines.lease_state.held
         return (
             held.lease.node if held is not None and held.unbounded and held.lease.term != self.notices.shown else None
@@ -276,10 +279,10 @@ class LeaseHolder:
         return self.power_off.view(self.elected[1], self._expires_at(), now)
 
     def _expires_at(self) -> float:
-        """Return from when no `leader` script of the last lease runs, by its notice or by time."""
+        """Return the time from which the job of the last lease no longer runs, by its notice or by its expiry."""
         held = self._machines.lease_state.held
         since = self.elected[1]
-        shown = held is not None and held.lease.term == self.notices.shown
+        has_notice = held is not None and held.lease.term == self.notices.shown
         others = self._raft.peers
         if held is not None and held.unbounded and held.lease.node not in (*others, self._raft.id):
             # Step 7: the removed node has learned of its removal, or the operator has said that its host is off.
@@ -289,10 +292,11 @@ class LeaseHolder:
         else:
             self._removed_holder = 0, inf
         return free_from(
-            held=held, since_ms=since, shown=shown, others=others, drift=self._scheduler.settings.clock_drift_max
+            held=held, since_ms=since, shown=has_notice, others=others, drift=self._scheduler.settings.clock_drift_max
         )
 
     def _request_lease(self, now: float) -> None:
+        """Propose a lease with new secrets once the last one is over, unless one is already requested."""
         free_from = self.free_from()
         if self._claim is not None:
             return
@@ -312,7 +316,7 @@ class LeaseHolder:
         self.has_called_core = True
 
     def _release_unused_claim(self) -> None:
-        """Publish the secret of a requested lease that this node can no longer use: no script has run under it."""
+        """Publish the secret of a requested lease that this node can no longer use: no job has run under it."""
         claim = self._claim
         if claim is None or self._raft.term == claim.term and self._leads:
             return
@@ -327,7 +331,7 @@ class LeaseHolder:
         return self._machines.lease_state.is_stopped and self._leads and (self.holds_lease or self._claim is not None)
 
     def stopped_from(self) -> float:
-        """Return from when this node knows that no `leader` script runs until a start; infinite if time cannot tell."""
+        """Return the time from which the stopped job runs nowhere until a start; infinite if time cannot tell."""
         held = self._machines.lease_state.held
         if not self._machines.lease_state.is_stopped or not self._raft.is_established:
             return inf
@@ -340,7 +344,7 @@ class LeaseHolder:
     # -- the guard -----------------------------------------------------------------------------------------------------
 
     def _script_deadline(self) -> float:
-        """Return when the guard must end the script (steps 1 and 2 of the proof)."""
+        """Return when the guard must end the job (steps 1 and 2 of the proof)."""
         return self._raft.confirmed_at + self._scheduler.settings.yield_after_ms
 
     def _send_order(self, order: ScriptOrder) -> None:
@@ -349,7 +353,7 @@ class LeaseHolder:
         self._guard.tell(order)
 
     def _add_lease(self, order: RunOrder) -> None:
-        """Add the secrets of the lease and its deadline to the order of a `leader` run.
+        """Add the secrets of the lease and its deadline to the order that starts the job.
 
         From now on only the guard has the secrets.
         """
@@ -383,12 +387,13 @@ class LeaseHolder:
             self._renew(until)
 
     def _renew(self, until: float | None) -> None:
+        """Send the guard a new deadline for the lease; None for no deadline."""
         self._guard_deadline = inf if until is None else until
         deadline_ms = None if until is None else int(until)
         self._guard.renew(self._leader_run, deadline_ms, self._raft.election_order(), self._clock.now_ms())
 
     def _follow_pause(self) -> None:
-        """Remove the deadline of the lease while scripts are paused, and set it again afterwards."""
+        """Remove the deadline of the lease while hooks are paused, and set it again afterwards."""
         paused = self._machines.lease_state.keeps_script_running(self._guard_claim.term)
         if paused == self._guard_unbounded or not self._guard_claim.term:
             return
@@ -399,7 +404,7 @@ class LeaseHolder:
             self._renew(self._script_deadline())
 
     def _restore_deadline(self, now: float) -> None:
-        """Propose an entry that gives an unbounded lease a deadline again, once scripts are no longer paused."""
+        """Propose an entry that gives an unbounded lease a deadline again, once hooks are no longer paused."""
         lease_state = self._machines.lease_state
         claim = self._guard_claim
         held = lease_state.held

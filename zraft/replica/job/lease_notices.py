@@ -1,4 +1,8 @@
-"""The notices that prove the end of a script lease, so that the next leader need not wait (step 6 of the proof)."""
+"""The notices that prove the end of a script lease, so that the next leader need not wait (step 6 of the proof).
+
+A `Notice` reveals one of the two secrets of a lease, whose hashes are in the log; see `lease_holder`. The proof is in
+`zraft.hooks.deciding.guarantee`.
+"""
 
 from collections.abc import Callable
 
@@ -38,7 +42,9 @@ class LeaseNotices:
         """The newest notice that has proved the end of a lease."""
         self._withheld: Notice | None = None
         """Proof for a lease of this node whose cleanup was killed.
-        It is published only if a leader would otherwise wait for ever."""
+
+        It is published only if a leader would otherwise wait for ever.
+        """
         self.has_news = False
         """A notice has arrived or proved something since the caller last reset this flag."""
 
@@ -102,14 +108,15 @@ class LeaseNotices:
             if notice.term > held.lease.term:
                 continue
             del self._pending[source]
-            what = shows(notice, held.lease)
-            if what and notice.term > self.shown:
+            proved = shows(notice, held.lease)
+            if proved and notice.term > self.shown:
                 self._proof = notice
                 self.remind()
-            if what == "died":
+            if proved == "died":
                 self._leader_died(notice)
 
     def _leader_died(self, notice: Notice) -> None:
+        """Tell the core that the leader's process has ended, and when to stand for election, by the notice's order."""
         raft = self._raft
         if raft.gone.term == notice.term and not notice.order:
             return

@@ -11,13 +11,15 @@ from zraft.hooks.deciding.health_check import CheckResult
 
 
 class _Phase(Enum):
+    """Where a node is between a pause and the next result that counts."""
+
     ACTIVE = auto()
     """A failing check counts."""
     PAUSED = auto()
     RESUMED = auto()
     """The newest result may still be from the pause."""
     RECOVERING = auto()
-    """The check has passed since the resume, but not yet `rise` times in a row."""
+    """The check has passed since the resume, but not yet as often in a row as its setting `rise` requires."""
 
 
 class PausedCheck:

@@ -1,6 +1,11 @@
-"""Decides whether this node should run the `leader` script, and tells the core its rank.
+"""Decides whether this node should run the job, and tells the core its rank.
 
-`zraft.wire.fitness` has the rule. The safety of the script does not depend on this module, only on `lease_holder`.
+A node's `Condition` has the facts about it, such as a failing check or a drain. Its *rank* follows from those, and says
+how well it is suited to lead; `zraft.wire.fitness` has the rule. A *cleanup* is a run of the follower hook that undoes
+what the leader hook has started. A *pair* is a leader hook that only starts a service, with the follower hook that
+stops it.
+
+The guarantee of one instance at a time does not depend on this module, only on `lease_holder`.
 """
 
 from collections.abc import Callable, Sequence
@@ -46,13 +51,13 @@ class Placement:
     """
 
     _is_reluctant = False
-    """Whether other nodes should lead, because the script has failed here or the node stops."""
+    """Whether other nodes should lead, because the job has failed here or the node stops."""
     _published: tuple[object, ...] = ()
-    """The progress of the leader script when `publish_status` was last called."""
+    """The progress of the job when `publish_status` was last called."""
     _heard: object = None
     """The last `RunSummary` that another node has sent, still encoded."""
     _idle_peer_since = inf
-    """Since when a successor without a cleanup has been there, while this leader's own cleanup runs."""
+    """Since when a successor has had no cleanup running, while this leader's own cleanup still runs."""
     _was_stopped = False
     """Whether the job was stopped at the last update."""
     _is_restarting_pair = False
@@ -60,7 +65,7 @@ class Placement:
     is_cluster_stopping = False
     """Whether all nodes are about to shut down, so that none should start the job."""
     cleanup_until = inf
-    """When the running `follower` script reaches its time limit."""
+    """When the running follower hook reaches its timeout."""
 
     def __init__(
         self,
@@ -90,11 +95,11 @@ class Placement:
         self._history = RunHistory(raft.id, has_script=scheduler.settings.has_script)
         self._paused_check = PausedCheck()
         self._handover: tuple[Term, str] = (0, "")
-        """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
+        """The term that the newest transfer from this node begins, and the reason that its hooks get for that."""
         self.may_start = False
-        """Whether this node leads, and may start the `leader` script by its fitness."""
+        """Whether this node leads, and is fit enough to start the job."""
         self._cleanup_since = inf
-        """Start of a cleanup script at this node; infinite if none runs."""
+        """When the running cleanup of this node started; infinite if none runs."""
         self.is_stale = True
         """Whether the next `turn` must re-evaluate the lease, after a role change, a report or a health change."""
         self._last_seen: tuple[object, ...] = ()
@@ -102,7 +107,7 @@ class Placement:
         self.deadline = inf
         """When to call `turn` next, if nothing happens before."""
         self.condition = Condition(priority=raft.settings.priority)
-        """What decides whether this node may run the `leader` script."""
+        """What decides whether this node may run the job."""
         raft.set_policy(replace(raft.policy, is_interim=True))
         self._report_condition()
 
@@ -136,11 +141,14 @@ class Placement:
             self._handover = next_term, "check_failed" if has_failed else "transfer"
 
     def with_failed_check(self, event: TransferEvent) -> TransferEvent:
-        """Return `ConditionTracker.with_failed_check` for the term that this node has led last."""
+        """Return the event with how the health check has failed in the term that this node has led last, if it has."""
         return self._scheduler.node_condition.with_failed_check(event, self._lease.elected[0])
 
     def heard(self, report: Report | None, term: Term) -> None:
-        """Learn of runs from a heartbeat or its answer. An older leader has no report: its run counts as ready."""
+        """Learn of the job's runs from a heartbeat or its answer.
+
+        A leader of an older version sends no report. Its run counts as ready.
+        """
         if report is None:
             self.is_stale |= self._history.heard(RunSummary((term, 0), is_ready=True))
         elif (runs := report.get("runs")) != self._heard:
@@ -164,12 +172,12 @@ class Placement:
         return Outage(int(max(0, now - self._history.unready_since)), START_WITHIN_MS + self._check().round_ms)
 
     def asked_to_lead(self) -> None:
-        """Handle an operator's transfer to this node, or restart, which ends the backoff of a failed script."""
+        """Handle an operator's transfer to this node, or restart, which ends the backoff of a failed job."""
         self._scheduler.life.end_backoff()
         self.is_stale = True
 
     def why_no_restart(self, term: Term) -> str:  # noqa: PLR0911 - a return for each reason
-        """Return why the `leader` script cannot be restarted here; empty if it can. A backoff is no obstacle."""
+        """Return why the job cannot be restarted here; empty if it can. A backoff is no obstacle."""
         raft = self._raft
         scheduler = self._scheduler
         role = self._raft.role
@@ -297,9 +305,10 @@ class Placement:
     # -- one turn ------------------------------------------------------------------------------------------------------
 
     def turn(self, now: float, publish_status: Callable[[], None]) -> bool:
-        """Judge this node and let its lease follow, late in a turn; return whether the core was called.
+        """Judge this node's fitness, and update its lease, late in a turn; return whether the core was called.
 
-        `publish_status` is called when a leader with a script of the user gets closer to the lease, or its run changes.
+        On a leader with a job of the user, `publish_status` is called when it gets closer to the lease, or its run
+        changes.
         """
         raft = self._raft
         lease = self._lease
@@ -316,6 +325,7 @@ class Placement:
         return False
 
     def _update(self, now: float) -> bool:
+        """Re-evaluate the fitness, the leadership and the lease of this node; return whether the core was called."""
         raft = self._raft
         scheduler = self._scheduler
         lease = self._lease
@@ -333,9 +343,9 @@ class Placement:
         lease.advance(now, may_start=self.may_start, may_restart=self._may_restart())
         self._report_condition()
         has_proposed = self.stop_proof.record(now)
-        if (
-            scheduler.life.awaits_restart or self.stop_proof.is_sought
-        ):  # No event tells of a failed transfer, or a report.
+        # No event announces a failed transfer or a peer's report, so these two waits are polled.
+        must_poll = scheduler.life.awaits_restart or self.stop_proof.is_sought
+        if must_poll:
             self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
         self.deadline = min(self.deadline, lease.deadline, self._run_changes_at(now), self._paused_check.deadline)
         is_paused = self._machines.lease_state.paused
@@ -380,7 +390,7 @@ class Placement:
         return min((each + ROUNDING_MS for each in times if each + ROUNDING_MS > now), default=inf)
 
     def _cleanup_slow_from(self, now: float) -> float:
-        """Return from when on another node should lead, because this node's cleanup takes long."""
+        """Return the time from which another node should lead, because this node's cleanup takes long."""
         if not (self._scheduler.runs.is_cleaning or self._scheduler.life.lease_term):
             self._is_restarting_pair = False
         is_job_waiting = not (self._is_restarting_pair or self._machines.lease_state.is_stopped)
@@ -391,7 +401,7 @@ class Placement:
         return since + self._raft.settings.election_timeout_upper_ms
 
     def _report_condition(self) -> None:
-        """Tell the core the drains, and the rank that follows from this node's check and scripts."""
+        """Tell the core the drains, and the rank that follows from this node's check and hooks."""
         raft = self._raft
         drained = self._machines.lease_state.drained or ()
         self._scheduler.leader_hook.last.judge(self._check(), self._scheduler.life.lease_term, self._clock.now_ms())
@@ -423,7 +433,7 @@ class Placement:
         return condition
 
     def _judge_fitness(self, now: float) -> None:
-        """Decide whether this node may start the `leader` script."""
+        """Decide whether this node may start the job."""
         raft = self._raft
         role = self._raft.role
         self.may_start = False
@@ -438,7 +448,7 @@ class Placement:
             self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
 
     def _leave_if_unable(self, role: Leader, now: float) -> bool:
-        """Transfer leadership if the script has just failed, or the cleanup takes long; return whether that began."""
+        """Transfer leadership if the job has just failed, or the cleanup takes long; return whether that began."""
         raft = self._raft
         successor = None
         if self._scheduler.life.take_transfer_request() and (better := role.transfer.better_successors()):
@@ -450,7 +460,7 @@ class Placement:
     def _idle_peer(self, role: Leader, now: float) -> NodeId | None:
         """Return a successor once this leader's cleanup has outlasted that of a peer by an election timeout.
 
-        At a cold start all nodes run the follower script, and end it at about the same time.
+        At a cold start all nodes run the follower hook, and end it at about the same time.
         """
         settings = self._raft.settings
         idle = []

@@ -31,6 +31,7 @@ class PlannedStop(msgspec.Struct):
     log: Callable[[str, str], None]
     is_shutting_down: bool = False
     _has_fault: bool = False
+    """Whether this node has a fault, such as a failing health check; see `observe`."""
 
     @property
     def transfer(self) -> PlannedTransfer | None:

@@ -3,7 +3,7 @@
 The hook can turn off a healthy machine. So it runs only while all of these hold, and is killed when one no longer does:
 
 * This node leads, and would start the job if the last holder's service were down (`last_holder`).
-* That holder has been silent until the time of `_due_at`.
+* That lease holder has been silent until the time of `_due_at`.
 * A quorum has answered a heartbeat that was sent after that time. So a minority, or a leader that was itself cut off or
   frozen, powers nothing off.
 """
@@ -33,11 +33,12 @@ class _Attempt(NamedTuple):
     """The runs of the hook for one lease, since its holder was last heard."""
 
     term: Term
-    """That of the lease."""
+    """The term of the lease."""
     node: NodeId
     began_at: float
     failures: int = 0
     failure: str = ""
+    """How the last failed run has ended, as text."""
     retry_at: float = -inf
 
 
@@ -56,6 +57,7 @@ class PowerOff:
         self._may_go_off_until = -inf
         """Until when the last run may still take effect although its target has been heard, as a queued request can."""
         self._is_about_to_start = False
+        """Whether this node would start the job if the last lease holder's service were down."""
         self._outcome: tuple[PowerOffView, float] | None = None
         """How the last attempt has ended, and when; None once its target is heard again."""
 
@@ -88,7 +90,7 @@ class PowerOff:
         )
 
     def lease_requested(self, now: float) -> None:
-        """Note that this leader goes on. If the holder is still awaited, the hook has failed for long enough."""
+        """Note that this leader requests its lease. If it still awaits the holder, it has given up the power-off."""
         attempt = self._attempt_for(self._holder.awaited)
         if attempt is not None:
             self._outcome = PowerOffView(attempt.node, HolderState.UNCONFIRMED, attempt.failure), now
@@ -136,7 +138,8 @@ class PowerOff:
     def _forget_interrupted_attempt(self) -> None:
         """Forget an attempt that has not failed, so that it is made again and `blocks` does not take it for hung.
 
-        Failures stay. Each retry of this node's follower hook is an interruption too, so ``wait`` might never see one.
+        A failed attempt is kept. Each retry of this node's follower hook interrupts the attempt too, so with the
+        setting ``wait`` the leader might otherwise never see the failure after which it may start the job.
         """
         if self._attempt is not None and not self._attempt.failures:
             self._attempt = None
@@ -161,8 +164,8 @@ class PowerOff:
         if not has_outlived_term:
             return due_at
         # Its node is probably only restarting, unless an earlier run has turned it off after all.
-        patience_ms = short_ms if contact.heard_at < self._may_go_off_until else long_ms
-        return max(due_at, contact.heard_at + patience_ms)
+        silence_limit_ms = short_ms if contact.heard_at < self._may_go_off_until else long_ms
+        return max(due_at, contact.heard_at + silence_limit_ms)
 
     # -- the status ----------------------------------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""What the status of a node says about its scripts: the lease holder, what a leader waits for, and warnings."""
+"""What the status of a node says about its job: the lease holder, what a leader waits for, and warnings."""
 
 from math import inf
 
@@ -18,7 +18,7 @@ from zraft.wire.scriptlease import LeaseView
 
 
 class ScriptStatus(msgspec.Struct):
-    """Reads the parts that place and run the scripts of a node."""
+    """Reads the parts that place and run the job and the hooks of a node."""
 
     raft: Raft
     machines: Machines
@@ -31,7 +31,7 @@ class ScriptStatus(msgspec.Struct):
     def view(self, now: float) -> LeaseView | None:
         """Return the lease holder, and what this node waits for if it leads without the lease; None without either.
 
-        A wait is reported only for a script of the user: the bundled one just prints a line.
+        A wait is reported only for a job of the user: the bundled leader hook just prints a line.
         """
         lease_state = self.machines.lease_state
         role = self.raft.role
@@ -52,15 +52,16 @@ class ScriptStatus(msgspec.Struct):
         return replace(view, power_off=self.lease.power_off_view(now))
 
     def _waits_for(self, now: float) -> str:  # noqa: PLR0911 - a return for each reason
+        """Return what this leader waits for before the job runs, in words that follow "waiting for"; or empty."""
         if self.placement.is_cluster_stopping and not self.lease.holds_lease:
             return "its own stop, since the cluster is shutting down"
         lease_state = self.machines.lease_state
-        trouble = retry_text(self.scheduler, now)
+        retry_wait = retry_text(self.scheduler, now)
         held = lease_state.held
         left_ms = self.lease.free_from() - now
         is_cleaning = self.scheduler.runs.is_cleaning
         if self.lease.holds_lease or lease_state.is_stopped:  # Older commands know of a stop only by this text.
-            return "zraft job start, since the job is stopped" if lease_state.is_stopped else trouble
+            return "zraft job start, since the job is stopped" if lease_state.is_stopped else retry_wait
         if not self.placement.may_start and (unfit := why_not_fit(replace(self.placement.condition, declines=False))):
             return f"another node that can lead: {unfit}"
         if lease_state.paused:
@@ -70,19 +71,20 @@ class ScriptStatus(msgspec.Struct):
         if (holder := self.lease.power_off_view(now)) is not None and holder.is_awaited:
             return _holder_text(holder)
         if not self.raft.is_established or is_cleaning or held is None or left_ms <= 0:
-            return trouble or (self._cleanup_text(now) if is_cleaning else "its log entry to be committed")
+            return retry_wait or (self._cleanup_text(now) if is_cleaning else "its log entry to be committed")
         node = held.lease.node
-        whose = f"the script of {node} (term {held.lease.term})"
+        old_job = f"the script of {node} (term {held.lease.term})"
         if left_ms == inf:
             return (
-                f"proof that {whose} has ended; it has no deadline because scripts were paused."
+                f"proof that {old_job} has ended; it has no deadline because scripts were paused."
                 f" Run zraft leader --transfer {node}, once it answers: it does not wait for itself;"
                 f" or zraft member remove {node}, if its host is off for good"
             )
         cleanup = "" if self.scheduler.settings.lasting is False else ", with its follower script"
-        return f"{whose} to end, {left_ms / 1_000:.1f} s at most{cleanup}"
+        return f"{old_job} to end, {left_ms / 1_000:.1f} s at most{cleanup}"
 
     def _cleanup_text(self, now: float) -> str:
+        """Return which part of a running cleanup the leader waits for."""
         left_ms = max(0.0, self.placement.cleanup_until - now)
         when = "at its time limit" if left_ms == inf else f"in {left_ms / 1_000:.0f} s"
         if self.scheduler.leader_hook.leftovers.has_processes:
@@ -90,20 +92,23 @@ class ScriptStatus(msgspec.Struct):
         return f"its follower script, which must exit; zraft ends that script {when}"
 
     def warnings(self, now: float, check_output: str) -> list[str]:
-        """Return the warnings about this node's scripts, such as a failed cleanup."""
-        health = self.placement.condition
+        """Return the warnings about this node's hooks, such as a failed cleanup."""
+        condition = self.placement.condition
         scheduler = self.scheduler
-        failures = {"follower": scheduler.role_hooks.cleanup_failure, "leader_changed": health.leader_changed_failure}
+        failures = {
+            "follower": scheduler.role_hooks.cleanup_failure,
+            "leader_changed": condition.leader_changed_failure,
+        }
         found = [failed_hook_warning(event, how) for event, how in failures.items() if how]
-        if scheduler.role_hooks.cleanup_failure and health.to_repair:
-            found.append(repair_warning(health.to_repair))
+        if scheduler.role_hooks.cleanup_failure and condition.to_repair:
+            found.append(repair_warning(condition.to_repair))
         found += [
             f"the service of an earlier release may still be up, until the cleanup in {place} has run: zraft job stop"
             for place in scheduler.cleanups.uncleaned_releases()
         ]
-        found += [f"it cannot hold its floating IP: {health.link_failure}"] if health.link_failure else []
-        is_fault = health.is_holder or not health.is_check_only_one
-        found += [f"its health check fails: {health.check_failure}"] if health.check_failure and is_fault else []
+        found += [f"it cannot hold its floating IP: {condition.link_failure}"] if condition.link_failure else []
+        is_fault = condition.is_holder or not condition.is_check_only_one
+        found += [f"its health check fails: {condition.check_failure}"] if condition.check_failure and is_fault else []
         if is_fault and (line := check_output):
             found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
         found += [
@@ -130,7 +135,7 @@ def _holder_text(holder: PowerOffView) -> str:
 
 
 def retry_text(scheduler: HookScheduler, now_ms: float) -> str:
-    """Return what must happen before the `leader` script runs again, as text; empty if nothing must."""
+    """Return what must happen before the job runs again, as text; empty if nothing must."""
     life = scheduler.life
     retry_at = life.retry_at
     if life.is_finishing:

@@ -1,7 +1,8 @@
-"""Decides when a leader may call the stop of the job proved, and records that in the log.
+"""Decides when a stop of the job is *proved*, and records that in the log.
 
-See step 8 in `zraft.hooks.deciding.guarantee`. `LeaseHolder.stopped_from` has the part on the lease. This module adds
-the part on the follower script, for which it reads what the nodes report in their answers to heartbeats.
+A stop is proved once the job is known to run on no node; see step 8 in `zraft.hooks.deciding.guarantee`.
+`LeaseHolder.stopped_from` shows that the last script lease has ended. This module adds that the follower hook has
+stopped the service. For that, it reads what the nodes report in their answers to heartbeats.
 """
 
 from math import ceil, inf
@@ -21,13 +22,15 @@ from zraft.wire.scriptlease import entry_data
 
 
 class _Lack(NamedTuple):
+    """What the proof still waits for, from which node, and for how long at most."""
+
     awaits: Awaits
     node: NodeId | None = None
     left_ms: int = 0
 
 
 class StopProof(msgspec.Struct):
-    """Follows the proof of the stop that stands, if there is one."""
+    """Follows the proof of the current ``zraft job stop``, if the job is stopped."""
 
     raft: Raft
     machines: AppliedLog
@@ -63,10 +66,11 @@ class StopProof(msgspec.Struct):
         return msgspec.structs.replace(view, awaits=lack.awaits, node=lack.node, left_ms=lack.left_ms)
 
     def knows_of_cleanup(self, leader: Leader) -> bool:
-        """Return whether a node that answers has a follower script of the user, or the job's last node had one."""
+        """Return whether a node that answers has a follower hook of the user, or the job's last node had one."""
         return any(each.cleanup or (each.runs and each.runs.has_cleanup) for each in self._reports(leader).values())
 
     def _lack(self, stop: StandingStop, now: float) -> _Lack:
+        """Return what the proof waits for. `Awaits.COMMIT` means that only its log entry is missing."""
         leader = self.raft.role
         held = self.machines.lease_state.held
         if (finishing := self.lease.finishing) is not None:
@@ -83,6 +87,7 @@ class StopProof(msgspec.Struct):
         return self._lack_of_cleanup(stop, leader, held.lease.node) or _Lack(Awaits.COMMIT)
 
     def _lack_of_cleanup(self, stop: StandingStop, leader: Leader, holder: NodeId) -> _Lack | None:
+        """Return which cleanup the proof waits for, given the last lease holder; None if it waits for none."""
         reports = self._reports(leader)
         if holder not in reports:
             if leader.transfer.awaits_first_answers:
@@ -94,7 +99,7 @@ class StopProof(msgspec.Struct):
             return _Lack(Awaits.CLEANUP, holder)
         elif reports[holder].cleanup == Cleanup.FAILED:
             return _Lack(Awaits.REPAIR, holder)
-        return _owed_cleanup(reports)
+        return _pending_cleanup(reports)
 
     def _reports(self, leader: Leader) -> dict[NodeId, Condition]:
         """Return the condition of this node, and of each that answers it. All were reported in the current term."""
@@ -103,8 +108,8 @@ class StopProof(msgspec.Struct):
         return {node: condition_in(report) for node, report in reports.items() if report is not None}
 
 
-def _owed_cleanup(reports: dict[NodeId, Condition]) -> _Lack | None:
-    """Find a node that says itself that its service may still be up. That may also be an earlier holder."""
+def _pending_cleanup(reports: dict[NodeId, Condition]) -> _Lack | None:
+    """Find a node that reports a pending or stuck cleanup. That may also be an earlier lease holder."""
     for node, report in reports.items():
         if report.cleanup == Cleanup.OWED:
             return _Lack(Awaits.CLEANUP, node)

@@ -16,7 +16,7 @@ from zraft.text import one_line
 LASTING_MS = 10_000.0
 """How long a warning lasts after the last misaddressed message, and how often it is logged."""
 WARNINGS_MAX = 16
-"""How many warnings there are at a time. Strangers can name any number of addressees."""
+"""How many warnings there are at a time. A sender can name any number of addressees."""
 _NAME_MAX = 64
 
 

@@ -16,7 +16,7 @@ class Addresses:
 
     1. `ahead`: where a newer log than this node's has the member.
     2. `orders`: what ``zraft member move`` was told on this host.
-    3. The entry in the configuration, which is the operator's word, unless the log has moved the member away from it.
+    3. The entry in the configuration, which the operator has written, unless the log has moved the member away from it.
     4. The membership. It has the nodes that have joined or moved.
     5. What this node has recorded before it had a log.
 
@@ -25,11 +25,9 @@ class Addresses:
     listed
         The nodes of the configuration.
     joined
-        Nodes that the configuration marks as joined. The entry of another node that has joined is older than its join.
-    http
-        URLs of the gateways that the configuration names.
-    recorded
-        See `zraft.config.members`.
+        Nodes that the configuration marks as joined. For these, the configuration overrules the log. If a node has
+        joined without this mark, its entry is older than the join, so the log applies. http URLs of the gateways that
+        the configuration names. recorded See `zraft.config.members`.
     """
 
     def __init__(
@@ -44,6 +42,7 @@ class Addresses:
         self._http = dict(http or {})
         self._recorded = dict(recorded or {})
         self.ahead: Mapping[NodeId, Endpoints] = {}
+        """The endpoints that members with a newer log than this node's have claimed; see `moves`."""
         self.orders: Mapping[NodeId, Order] = {}
         """The moves ordered by ``zraft member move``. Like `ahead`, the mapping is replaced, never mutated."""
 
@@ -80,12 +79,14 @@ class Addresses:
         logged = membership.endpoints.get(node, self._recorded.get(node))
         if order is None or logged == order.to:
             return None
-        return order.to if (self.listed.get(node) == order.to if order.old is None else logged == order.old) else None
+        # An order without old endpoints is for the node of this host, and lasts while the configuration agrees.
+        still_applies = self.listed.get(node) == order.to if order.old is None else logged == order.old
+        return order.to if still_applies else None
 
     def one(self, node: NodeId, membership: Membership) -> Endpoints | None:
         """Return the endpoints of a node, if they are known."""
-        if (told := self.ahead.get(node) or self.ordered(node, membership)) is not None:
-            return told
+        if (override := self.ahead.get(node) or self.ordered(node, membership)) is not None:
+            return override
         listed = self.listed.get(node)
         move = move_of(membership, node)
         if self.is_listed_anew(node, move.former if move else ()):
@@ -93,7 +94,10 @@ class Addresses:
         return membership.endpoints.get(node, listed or self._recorded.get(node))
 
     def is_listed_anew(self, node: NodeId, former: Collection[Endpoints]) -> bool:
-        """Return whether the configuration overrules a log that has moved a node from these endpoints, or from none."""
+        """Return whether the configuration overrules the log, in which the node has left the `former` endpoints.
+
+        It does if it lists the node elsewhere. For a node that has never moved, it does if it marks the node as joined.
+        """
         return node in self.listed and (self.listed[node] not in former if former else node in self._joined)
 
 

@@ -51,15 +51,16 @@ class Pilot:
         self._lease = lease
         self._log = log
         self._spared: NodeId | None = None
-        """The member that is kept for its script, as last logged."""
+        """The member that is not removed because its job may still run, as last logged."""
         self.look_at = -inf
+        """When to poll for a newer lookup next."""
         self._number: int | None = None
         """The number of the last lookup that was handled."""
         self._looked_up_at = -inf
         """When the last new lookup arrived."""
         self._addresses: dict[NodeId, set[str]] = {}
         """Where each member answered last, without the addresses that have answered with another id since."""
-        self._voters_then: dict[NodeId, int] = {}
+        self._voter_count_when_seen: dict[NodeId, int] = {}
         """The voter count when each member last answered. A higher count means that it has been replaced."""
         self._leader: Leader | None = None
         """This node's leader role at the last poll; None if it did not lead."""
@@ -77,20 +78,20 @@ class Pilot:
         leader = role if isinstance(role, Leader) else None
         if leader is not self._leader or now > self._looked_up_at + STALE_MS:
             self._leader = leader
-            self._doubt()
+            self._forget_gone()
         lookup = self._discovery.lookup()
         if lookup is None or lookup.number == self._number:
             return
         self._number = lookup.number
         self._looked_up_at = now
         sightings = [each for each in lookup.answers.values() if each is not None]
-        self._remember(lookup)
-        self._say_if_barred(lookup)
+        self._record_addresses(lookup)
+        self._log_if_barred(lookup)
         if leader is not None:
             self._find_gone(leader, lookup, now)
             self._change(leader, sightings, now)
 
-    def _remember(self, lookup: Lookup) -> None:
+    def _record_addresses(self, lookup: Lookup) -> None:
         """Record where the members answer. Followers do that too, since each may be the next leader."""
         current = self._raft.memberships.current
         found: dict[NodeId, set[str]] = {}
@@ -101,11 +102,11 @@ class Pilot:
         known = {node: addresses - taken for node, addresses in self._addresses.items() if node in current.members}
         self._addresses = known | found
         count = len(current.voters)
-        self._voters_then = {
-            node: count if node in found else self._voters_then.get(node, count) for node in current.members
+        self._voter_count_when_seen = {
+            node: count if node in found else self._voter_count_when_seen.get(node, count) for node in current.members
         }
 
-    def _say_if_barred(self, lookup: Lookup) -> None:
+    def _log_if_barred(self, lookup: Lookup) -> None:
         """Log why this node is not added. Its own log cannot tell: it may have been down when it was removed."""
         own = self._raft.id
         leader = lookup.leader_of(self._discovery.cluster_id)
@@ -118,19 +119,20 @@ class Pilot:
 
     # -- who is gone ---------------------------------------------------------------------------------------------------
 
-    def _doubt(self) -> None:
+    def _forget_gone(self) -> None:
         """Forget which members are gone, which restarts their removal timers."""
         self._gone_since = {}
         if self._leader is not None:
             self._leader.reconfiguration.replaceable = ()
 
     def _find_gone(self, leader: Leader, lookup: Lookup, now: float) -> None:
+        """Update which members are gone, and tell the core which voters a newcomer may replace."""
         found = {each.node for each in lookup.answers.values() if each is not None}
         if lookup.failure or self._raft.id not in found:
             if self._gone_since:
                 why = lookup.failure or "this node is not among its addresses"
                 self._log("WARNING", f"removing no member while the look-up of the name is doubtful: {why}")
-            self._doubt()
+            self._forget_gone()
             return
         unanswered = {address for address, each in lookup.answers.items() if each is None}
         gone = [
@@ -140,16 +142,16 @@ class Pilot:
             if node not in found
             and not self._addresses.get(node, unanswered) & unanswered
             and self._is_silent(leader, node, now)
-            and self._may_go(node)
+            and self._may_remove(node)
         ]
-        self._say_who_is_gone(gone)
+        self._log_gone(gone)
         kept = {node: since for node, since in self._gone_since.items() if node in gone}
         self._gone_since = kept | {node: now for node in gone if node not in kept}
         voters = self._raft.memberships.current.voters
         has_enough = len(voters) >= self._discovery.expect
         leader.reconfiguration.replaceable = tuple(node for node in self._gone_since if node in voters and has_enough)
 
-    def _may_go(self, node: NodeId) -> bool:
+    def _may_remove(self, node: NodeId) -> bool:
         """Return whether a member may be removed or renewed without an operator. DNS cannot show that a host is off."""
         if node == self._lease.unbounded_holder != self._spared:
             self._spared = node
@@ -165,12 +167,13 @@ class Pilot:
 
     def _is_silent(self, leader: Leader, node: NodeId, now: float) -> bool:
         progress = leader.progress[node]
-        patience_ms = self._raft.settings.election_timeout_upper_ms
+        timeout_ms = self._raft.settings.election_timeout_upper_ms
         if progress.snapshot is not None and progress.offset:
-            patience_ms += self._discovery.remove_after_ms  # It answers nothing while it loads a snapshot.
-        return now > max(progress.heard_at, leader.timer_from) + patience_ms
+            timeout_ms += self._discovery.remove_after_ms  # It answers nothing while it loads a snapshot.
+        return now > max(progress.heard_at, leader.timer_from) + timeout_ms
 
-    def _say_who_is_gone(self, gone: list[NodeId]) -> None:
+    def _log_gone(self, gone: list[NodeId]) -> None:
+        """Log the members that are newly gone, and those that are back."""
         voters = self._raft.memberships.current.voters
         expect = self._discovery.expect
         for node in self._gone_since:
@@ -198,25 +201,28 @@ class Pilot:
                 return
 
     def _renewals(self, leader: Leader, answering: list[NodeId]) -> Iterable[tuple[Change, str]]:
+        """Yield a change, with its log line, for each member that has lost its data."""
         for node in answering:
-            if node in leader.reconfiguration.lost and self._may_go(node):
+            if node in leader.reconfiguration.lost and self._may_remove(node):
                 yield Change(renew=(node,)), f"{node} lost its data; demoting it to learner until it catches up"
 
     def _removals(self, now: float) -> Iterable[tuple[Change, str]]:
+        """Yield a change, with its log line, for each member that has been gone long enough or is replaced."""
         voters = self._raft.memberships.current.voters
         for node, since in self._gone_since.items():
             if node in voters and len(voters) <= self._discovery.expect:
                 continue
             if now >= since + self._discovery.remove_after_ms:
                 yield Change(remove=(node,)), f"removing {node}, which has been gone for {(now - since) / 1_000:.0f} s"
-            elif node in voters and len(voters) > self._voters_then[node]:
+            elif node in voters and len(voters) > self._voter_count_when_seen[node]:
                 yield Change(remove=(node,)), f"removing {node}, which is gone, since a newcomer has taken its place"
 
     def _joinings(self, answering: list[NodeId]) -> Iterable[tuple[Change, str]]:
+        """Yield one change, with its log line, that adds the new nodes as learners."""
         current = self._raft.memberships.current
-        out = {*current.members, *(current.barred or ())}
+        excluded = {*current.members, *(current.barred or ())}
         room = max(0, MEMBERS_MAX - len(current.members))
-        new = [node for node in answering if node not in out][:room]
+        new = [node for node in answering if node not in excluded][:room]
         if new:
             change = Change(
                 add={node: self._discovery.endpoints_of(node) for node in new}, manual=self._discovery.manual

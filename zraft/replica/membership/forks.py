@@ -21,13 +21,15 @@ NOTES = ("second_leader", "contradicted")
 
 
 class _Sign(NamedTuple):
+    """Evidence of a fork: the other leader, this node's term when it was heard, and when the evidence expires."""
+
     leader: NodeId = ""
     term: Term = 0
     until: float = -inf
 
 
 class Forks:
-    """Keeps the last sign of each kind for `lasting_ms`."""
+    """Keeps the last sign of a fork for `lasting_ms`, separately for each of the `NOTES`."""
 
     def __init__(self, raft: Raft, lasting_ms: float) -> None:
         self._raft = raft
@@ -39,11 +41,14 @@ class Forks:
         self._signs[note.kind] = _Sign(str(note.data["source"]), self._raft.term, now + self._lasting_ms)
 
     def is_seen(self, now: float) -> bool:
-        """Return whether a sign of a fork still stands."""
+        """Return whether there is a sign of a fork that has not expired."""
         return any(now < sign.until for sign in self._signs.values())
 
     def other_side(self, generation: Generation, now: float) -> Side | None:
-        """Return what is known of the side of a second leader. It has this node as a member, since it calls here."""
+        """Return the group of nodes that follows a second leader, as far as it is known; None without such a leader.
+
+        That leader counts this node as a member, since it sends messages here.
+        """
         raft = self._raft
         sign = self._signs["second_leader"]
         if now >= sign.until or sign.term != raft.term or raft.leader != raft.id:
@@ -51,7 +56,7 @@ class Forks:
         return Side(generation, sign.leader, (sign.leader, raft.id), term=sign.term)
 
     def conflicts(self, now: float) -> list[str]:
-        """Return the repair if a leader contradicts what this node has committed."""
+        """Return a warning, with the fix, if a leader contradicts what this node has committed."""
         sign = self._signs["contradicted"]
         if now >= sign.until:
             return []

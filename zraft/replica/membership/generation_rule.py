@@ -1,6 +1,7 @@
 """Decides whether a node that has had no leader since its start takes part in its generation.
 
-The first row that applies counts:
+Each ``zraft cluster recover`` begins a *generation*, which *serves* while it has a leader. The first row that applies
+counts:
 
 =========================================================================  ==========
 another generation serves, and the own one has never served                STAY_OUT

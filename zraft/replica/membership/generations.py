@@ -1,5 +1,9 @@
 """Keeps the generations of a cluster apart after ``zraft cluster recover``, and lets them find each other.
 
+Each recovery begins a *generation*. The nodes of one generation are a *side*, which *serves* while it has a leader. Two
+sides are *related* if they share a data directory, now or formerly. A *rival* is another side that serves. A node
+announces its side in a `Presence`, and stores what it knows of generations in a `Mark`.
+
 1. A message of another generation never reaches the Raft core. Its sender gets a `Presence` instead.
 2. A node that starts probes its peers. A recovered leader asks at the former addresses. Nodes of related sides that
    have met keep asking each other.
@@ -46,6 +50,8 @@ LASTING_TIMEOUTS = 4
 
 
 class _Heard(NamedTuple):
+    """The last `Presence` of a node, and when it arrived."""
+
     presence: Presence
     at: float
 
@@ -73,8 +79,9 @@ class Generations:
         self._address = "" if settings.endpoints is None else settings.endpoints.peer
         """This node's peer endpoint; empty for identical replicas, which have no generations."""
         self._timeout_ms = settings.election_timeout_upper_ms
-        self._knock_ms = settings.election_timeout_lower_ms / KNOCKS_PER_TIMEOUT
+        self._probe_every_ms = settings.election_timeout_lower_ms / KNOCKS_PER_TIMEOUT
         self._starts_until = raft.now + FIRST_WAIT_TIMEOUTS * self._timeout_ms
+        """Until when this node counts as starting, and waits for the answers to its first probes."""
         self._has_had_leader = False
         self._newer_since = inf
         """Since when a newer generation has kept this node from elections."""
@@ -95,6 +102,7 @@ class Generations:
 
     @property
     def _has_never_served(self) -> bool:
+        """Whether this node has begun its generation by a recovery, and its log has not grown since."""
         return self.mark.is_survivor and self._raft.log.last_index == self.mark.generation.time_us
 
     @property
@@ -104,6 +112,7 @@ class Generations:
         return not (self._has_had_leader or raft.leader or self.mark.stays_out_for) and raft.log.last_index > 0
 
     def _mark_messages(self) -> None:
+        """Have the network label this node's messages with its generation, unless that is the original one."""
         if self.mark.generation != ORIGINAL:
             self._network.set_generation(self.mark.generation, has_served=not self._has_never_served)
 
@@ -139,7 +148,7 @@ class Generations:
         if isinstance(message, Heartbeat) and generation == ORIGINAL:
             self._heard_old_leader(source, message, now)
         if message == KNOCK or now >= self._asked_at.get((source, address), -inf) + self._timeout_ms:
-            self._tell(source, address, now, asks=True)
+            self._send_presence(source, address, now, asks=True)
 
     def _heard_old_leader(self, leader: NodeId, heartbeat: Heartbeat, now: float) -> None:
         """Let a heartbeat for a former data directory stand for a `Presence`, which version 0.11 does not send."""
@@ -162,10 +171,10 @@ class Generations:
         is_related = presence.side.is_related(self._disk_ids())
         if is_related:
             self._heard[key] = _Heard(presence, now)
-            self._react(now)  # At once: a request for a vote may follow in the same turn.
+            self._apply_rule(now)  # At once: a request for a vote may follow in the same turn.
             self.deadline = now
         if presence.asks and (is_related or source in self._raft.peers):
-            self._tell(source, presence.address, now, asks=False)
+            self._send_presence(source, presence.address, now, asks=False)
 
     def _may_join(self, presence: Presence) -> bool:
         """Return whether this node may adopt the sender's newer generation: it has no data, and is a member there."""
@@ -185,8 +194,8 @@ class Generations:
         self._heard = {key: each for key, each in self._heard.items() if each.at > since}
         self._callers = {key: each for key, each in self._callers.items() if each.last_at > since}
         self._asked_at = {key: at for key, at in self._asked_at.items() if at > since}
-        self._react(now)
-        self.deadline = now + self._ask(now)
+        self._apply_rule(now)
+        self.deadline = now + self._send_probes(now)
         self._remind(now)
 
     def _relatives(self) -> list[tuple[NodeId, Presence]]:
@@ -194,7 +203,7 @@ class Generations:
         heard = sorted(self._heard.items(), key=lambda item: item[1].at)
         return [(node, each.presence) for (node, generation), each in heard if generation != self.mark.generation]
 
-    def _react(self, now: float) -> None:
+    def _apply_rule(self, now: float) -> None:
         """Record the generations that serve, and carry out what `decide` says."""
         others = [each for _, each in self._relatives() if not each.stays_out]
         serving = [each for each in others if each.side.leader]
@@ -223,7 +232,9 @@ class Generations:
             self._stay_out(rival, now)
 
     def _situation(self, others: list[Presence], rival: Side | None, now: float) -> Situation:
-        own, heard = self.mark.generation, [each.presence for each in self._heard.values()]
+        """Collect the facts that `decide` needs. `others` are the related nodes of other generations."""
+        own = self.mark.generation
+        heard = [each.presence for each in self._heard.values()]
         answered = {each.address for each in heard} | {self._address}
         return Situation(
             has_never_served=self._has_never_served,
@@ -238,6 +249,7 @@ class Generations:
         )
 
     def _stay_out(self, rival: Side, now: float) -> None:
+        """Withdraw for good in favour of `rival`, and record that on disk."""
         others = tuple(node for node in rival.members if node != self._raft.id) or (self._raft.id,)
         self._store(msgspec.structs.replace(self.mark, stays_out_for=others))
         _set_abstains(self._raft, abstains=True)
@@ -245,33 +257,33 @@ class Generations:
 
     # -- asking --------------------------------------------------------------------------------------------------------
 
-    def _ask(self, now: float) -> float:
+    def _send_probes(self, now: float) -> float:
         """Send the due probes for other generations; return the milliseconds until the next call."""
         raft = self._raft
         is_urgent = self._is_undecided and (now < self._starts_until or raft.policy.abstains)
-        every_ms = self._knock_ms if is_urgent else self._timeout_ms
+        every_ms = self._probe_every_ms if is_urgent else self._timeout_ms
         if self.mark.generation == ORIGINAL and not (self._heard or self._callers or self.mark.stays_out_for):
             for peer in raft.peers if is_urgent and not raft.is_displaced else ():  # A displaced node sends claims.
                 self._network.send(peer, KNOCK)
             return every_ms if is_urgent else inf
         due = [each for each in self._targets() if now >= self._asked_at.get(each, -inf) + every_ms]
-        have_accepted = [self._tell(node, address, now, asks=True) for node, address in due]
+        have_accepted = [self._send_presence(node, address, now, asks=True) for node, address in due]
         # A host that boots must hear of this side before its first election. Without a connection nothing is sent.
         return every_ms if all(have_accepted) else min(every_ms, raft.settings.heartbeat_interval_ms)
 
     def _targets(self) -> list[tuple[NodeId, str]]:
         """Return the name and address of each node to probe for its generation."""
-        members = _places(self._hosts())
+        members = _peer_addresses(self._hosts())
         taken = {address for _, address in members}
-        former = _places(self.mark.former) if self._is_undecided or self._raft.leader == self._raft.id else []
+        former = _peer_addresses(self.mark.former) if self._is_undecided or self._raft.leader == self._raft.id else []
         found = [(node, address) for node, address in former if address not in taken]
         for node, presence in self._relatives():
             found.append((node, presence.address))
-            found += [each for each in _places(presence.hosts) if presence.side.leader and each[1] not in taken]
+            found += [each for each in _peer_addresses(presence.hosts) if presence.side.leader and each[1] not in taken]
         found += members if self._is_undecided else []
         return [each for each in dict.fromkeys(found) if each[1] not in ("", self._address)]
 
-    def _tell(self, node: NodeId, address: str, now: float, *, asks: bool) -> bool:
+    def _send_presence(self, node: NodeId, address: str, now: float, *, asks: bool) -> bool:
         """Send a `Presence` to a node; return False if there is no connection."""
         raft = self._raft
         mark = self.mark
@@ -286,9 +298,11 @@ class Generations:
             asks=asks,
         )
         is_sent = self._network.send_to(address, node, presence)
-        if not is_sent and (node, address) not in _places(mark.former):
+        if not is_sent and (node, address) not in _peer_addresses(mark.former):
             # The node may know itself under an address that does not work from here, as behind NAT.
-            known = [at for name, at in _places((*mark.former, *presence.hosts)) if name == node and at != address]
+            known = [
+                at for name, at in _peer_addresses((*mark.former, *presence.hosts)) if name == node and at != address
+            ]
             is_sent = self._network.send(node, presence) or any(
                 self._network.send_to(at, node, presence) for at in known
             )
@@ -304,6 +318,7 @@ class Generations:
         )
 
     def _disk_ids(self) -> tuple[str, ...]:
+        """Return the data directories of this node, of the members, and of the members before a recovery."""
         raft = self._raft
         former = (host.disk_id for host in self.mark.former if host.disk_id)
         return tuple(dict.fromkeys((raft.settings.disk_id, *raft.memberships.current.disk_ids.values(), *former)))
@@ -392,7 +407,8 @@ class Generations:
         self._log("ERROR", f"{warning}  {splitbrain.advice(self._serving_sides())}")
 
 
-def _places(hosts: tuple[MemberHost, ...]) -> list[tuple[NodeId, str]]:
+def _peer_addresses(hosts: tuple[MemberHost, ...]) -> list[tuple[NodeId, str]]:
+    """Return the name and the peer address of each host whose endpoints are known."""
     return [(host.node, host.endpoints.peer) for host in hosts if host.endpoints is not None]
 
 

@@ -16,7 +16,9 @@ class LastWrite:
     def __init__(self, log: Log) -> None:
         self._log = log
         self._searched: Index = 0
+        """The index up to which the log has been searched."""
         self._found: tuple[Index, int] = 0, 0
+        """The last result of `find`."""
 
     def find(self, cluster_time_ms: int, wall_ms: int) -> tuple[Index, int]:
         """Return index and wall time of the last committed command of a client; 0 for what is unknown.
@@ -26,6 +28,7 @@ class LastWrite:
         log = self._log
         entries = map(log.entry, range(log.commit_index, max(self._searched, log.base.index), -1))
         if (entry := next(filter(_is_of_client, entries), None)) is not None:
+            # The fallback is the entry's age in cluster time, which is right only without a change of leader since.
             by_age_ms = wall_ms - max(0, cluster_time_ms - entry.time_ms) if cluster_time_ms else 0
             self._found = entry.index, self._by_ballot_ms(entry) or (by_age_ms if entry.term == log.last_term else 0)
         elif self._searched < log.base.index:
@@ -34,7 +37,11 @@ class LastWrite:
         return self._found
 
     def _by_ballot_ms(self, entry: Entry) -> int:
-        """Return the wall time of an entry by the election of its term; 0 if a snapshot covers that election."""
+        """Return the wall time of an entry; 0 if a snapshot covers the election of its term.
+
+        The first entry of a term has a `Ballot` with the wall time of the election. The cluster time between the two
+        entries is added to that.
+        """
         log = self._log
         indexes = range(log.first_index, entry.index + 1)
         first = log.entry(indexes[bisect_left(indexes, entry.term, key=lambda index: log.entry(index).term)])

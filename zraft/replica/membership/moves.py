@@ -4,14 +4,14 @@ A node that no leader reaches sends an `AddressClaim` with its endpoints. The le
 move once
 
 * the old address has not answered as that member for `SILENT_TIMEOUTS`, and
-* a claim repeats the number of an answer, so the new address can be reached.
+* a claim repeats the *proof*, a random number in the leader's answer, which shows that the new address can be reached.
 
 Until then both sides report why.
 
 A node whose log is behind may have an old address for the leader or a candidate, and could never catch up. So it
-follows the claim of a node whose log is newer than its own, and has that node at the claimed address. A copy that was
-left behind cannot mislead a voter that has the move: leaders send it nothing from the first entry on, so its log is
-older. And a new address gets entries only once the first entry is committed.
+follows the claim of a node whose log is newer than its own, and uses the claimed address for that node. A copy that was
+left behind cannot mislead a voter that has the move: leaders send it nothing from the move's first log entry on, so its
+log is older. And a new address gets entries only once that entry is committed.
 """
 
 from collections.abc import Callable
@@ -43,6 +43,7 @@ SILENT_TIMEOUTS = 3
 LASTING_TIMEOUTS = 5
 """How long an address claim, or the answer to it, stays valid unless it is repeated."""
 CLAIMS_MAX = 16
+"""How many claimants a node tracks at a time."""
 ADDRESS_MAX = 160
 """The longest address that fits into the name of a connection, with any id."""
 
@@ -51,6 +52,7 @@ class _Claimant(msgspec.Struct):
     """A process that claims to be a member, at another address than this node has for that member."""
 
     proof: int
+    """The random number that the process must repeat."""
     first_at: float
     last_at: float
     refusal: str = ""
@@ -74,12 +76,14 @@ class Moves:
         self._began_at = self.led_at = self._claim_at = raft.now
         """When this process started, when it last had a leader, and when its next claims may be sent."""
         self._heard_at: dict[NodeId, float] = {}
+        """When each peer last sent any message."""
         self._answered: dict[NodeId, tuple[str, float]] = {}
         """For each member: from which address it has last answered a heartbeat, and when."""
         self._claimants: dict[tuple[NodeId, Endpoints], _Claimant] = {}
         self._ahead: dict[NodeId, tuple[AddressClaim, float]] = {}
         """The claims that this node follows because its log is behind, and when each came."""
         self._proof = 0
+        """The number that a leader has sent to this node, which its next claims repeat."""
         self._refusal = "", -inf
         """Why this node is not moved, and when it was told."""
         self._reminders = Reminders(partial(log, "WARNING"))
@@ -102,6 +106,7 @@ class Moves:
         return not (getattr(message, "is_displaced", False) and source not in current.members)
 
     def _counts(self, node: NodeId, address: str) -> bool:
+        """Return whether a process at `address` counts as the member `node`. During a move, none does."""
         current = self._raft.memberships.current
         move = move_of(current, node)
         if node not in self._ahead and (move is None or move.to is not None):
@@ -127,6 +132,7 @@ class Moves:
             self._answer(source, message, now)
 
     def _follow(self, node: NodeId, claim: AddressClaim, now: float) -> None:
+        """Use the claimed endpoints of a node with a newer log, unless the configuration overrules them."""
         known = self._ahead.get(node)
         if self._addresses.is_listed_anew(node, claim.former) and self._addresses.listed[node] != claim.endpoints:
             return
@@ -135,29 +141,36 @@ class Moves:
             self._forget_ahead(now)
 
     def _forget_ahead(self, now: float) -> None:
+        """Drop the followed claims that have expired or are no longer ahead, and pass the rest to `Addresses`."""
         self._ahead = {
             node: (claim, at)
             for node, (claim, at) in self._ahead.items()
-            if self._stands(at, now) and claim.last is not None and claim.last > self._raft.log.last
+            if self._is_valid(at, now) and claim.last is not None and claim.last > self._raft.log.last
         }
         ahead = {node: claim.endpoints for node, (claim, _) in self._ahead.items()}
         if ahead != self._addresses.ahead:
             self._addresses.ahead = ahead
 
     def _is_elsewhere(self, node: NodeId, claimed: Endpoints) -> bool:
+        """Return whether a member claims other endpoints than this node has for it."""
         current = self._raft.memberships.current
         known = self._addresses.one(node, current)
         return known is not None and known != claimed and (node in current.endpoints or known.peer != claimed.peer)
 
     def _answer(self, node: NodeId, claim: AddressClaim, now: float) -> None:
-        self._claimants = {key: each for key, each in self._claimants.items() if self._stands(each.last_at, now)}
+        """Answer a claim: as leader with the proof and any refusal, otherwise only with a refusal."""
+        self._claimants = {key: each for key, each in self._claimants.items() if self._is_valid(each.last_at, now)}
         key = (node, claim.endpoints)
         role = self._raft.role
         if key not in self._claimants and len(self._claimants) < CLAIMS_MAX:
             self._claimants[key] = _Claimant(1 + self._random.getrandbits(48), now, now)
         if (claimant := self._claimants.get(key)) is None:
             return
-        why = self._move(role, node, claim, claimant, now) if isinstance(role, Leader) else self._why_not(node, now)
+        why = (
+            self._move(role, node, claim, claimant, now)
+            if isinstance(role, Leader)
+            else self._non_leader_refusal(node, now)
+        )
         claimant.last_at = now
         claimant.refusal = why and one_line(f"{node} is not moved to {claim.endpoints.peer}: {why}")
         if why or isinstance(role, Leader):
@@ -165,13 +178,13 @@ class Moves:
             answer = AddressAnswer(self._raft.durable.term, proof, claimant.refusal)
             self._network.send_to(claim.endpoints.peer, node, answer)
 
-    def _why_not(self, node: NodeId, now: float) -> str:
+    def _non_leader_refusal(self, node: NodeId, now: float) -> str:
         """Return a non-leader's reason to refuse an address claim; empty if it has none."""
         if self._raft.leader == node and self._raft.hears_leader():
-            return self._still_there(node)
+            return self._clone_refusal(node)
         if now < self.led_at + UNHEARD_TIMEOUTS * self._timeout_ms:
             return ""
-        return f"there is no leader that could store the move; start the other voters, or {self._by_hand}"
+        return f"there is no leader that could store the move; start the other voters, or {self._manual_fix}"
 
     def _move(self, leader: Leader, node: NodeId, claim: AddressClaim, claimant: _Claimant, now: float) -> str:
         """Begin a move if it is due. Return why it is refused; empty if it has begun, or soon may."""
@@ -179,15 +192,15 @@ class Moves:
         address, answered_at = self._answered.get(node, ("", -inf))
         is_same_process = address == claim.endpoints.peer and now < answered_at + self._timeout_ms
         if not is_same_process and now < max(answered_at, leader.timer_from) + silent_ms:
-            return self._still_there(node) if answered_at > claimant.first_at + self._timeout_ms else ""
-        if why := self._unfit(leader, node, claim):
+            return self._clone_refusal(node) if answered_at > claimant.first_at + self._timeout_ms else ""
+        if why := self._lasting_refusal(leader, node, claim):
             return why
         if claim.proof == claimant.proof:
             return self._begin(node, claim.endpoints, now, is_ordered=False)
         is_late = now > claimant.first_at + LASTING_TIMEOUTS * self._timeout_ms
         return f"the leader {self._raft.id} cannot reach that address; check it, and the firewall" if is_late else ""
 
-    def _unfit(self, leader: Leader, node: NodeId, claim: AddressClaim) -> str:
+    def _lasting_refusal(self, leader: Leader, node: NodeId, claim: AddressClaim) -> str:
         """Return why an address claim can never succeed by waiting; empty if it may succeed."""
         if self._raft.memberships.has_lost_data(node, claim.disk_id):
             return f"the process there lacks the data of {node}; run zraft member remove {node}, and let it join again"
@@ -197,6 +210,7 @@ class Moves:
         return f"a move needs zraft 0.11 or later on {', '.join(old)}; upgrade there" if old else ""
 
     def _begin(self, node: NodeId, to: Endpoints, now: float, *, is_ordered: bool) -> str:
+        """Propose a move. Return why the core refuses it; empty if it has begun, or may be tried again soon."""
         current = self._raft.memberships.current
         known = current.endpoints.get(node) if is_ordered else self._addresses.one(node, current)
         old = [each for each in (self._addresses.listed.get(node), current.endpoints.get(node), known) if each]
@@ -205,12 +219,13 @@ class Moves:
         except NotYet:
             return ""
         except Refused as refused:
-            return f"{refused}; start the others, or {self._by_hand}"
+            return f"{refused}; start the others, or {self._manual_fix}"
         self._answered[node] = "", now  # The new address gets its time to answer.
         self._claimants.pop((node, to), None)
         return ""
 
-    def _still_there(self, node: NodeId) -> str:
+    def _clone_refusal(self, node: NodeId) -> str:
+        """Return the refusal for a member that still answers at its old address."""
         known = self._addresses.one(node, self._raft.memberships.current)
         return (
             f"{node} still answers at {known and known.peer}, so one of the two is a clone; stop the clone, and to"
@@ -218,7 +233,8 @@ class Moves:
         )
 
     @property
-    def _by_hand(self) -> str:
+    def _manual_fix(self) -> str:
+        """The advice on how the operator can move a member without a leader."""
         if self._raft.settings.is_joined_host:
             return "run zraft member move on each host"
         return "correct its endpoints in the configuration of each node, and restart them"
@@ -253,6 +269,7 @@ class Moves:
         self.deadline = max(self._claim_at, self.led_at + UNHEARD_TIMEOUTS * self._timeout_ms)
 
     def _follow_orders(self, now: float) -> None:
+        """Apply the orders of ``zraft member move``: to this node's own policy and, as leader, to the log."""
         raft = self._raft
         is_ordered_here = self._addresses.ordered(raft.id, raft.memberships.current) == self._own
         raft.set_policy(replace(raft.policy, is_ordered_here=is_ordered_here))
@@ -262,6 +279,7 @@ class Moves:
                 self._begin(node, to, now, is_ordered=True)
 
     def _claim(self, own: Endpoints, now: float) -> None:
+        """Send this node's endpoints to the peers that may have a wrong address for it."""
         raft = self._raft
         current = self._raft.memberships.current
         if raft.id in current.members and (peers := [peer for peer in raft.peers if self._needs_claim(peer, now)]):
@@ -274,6 +292,7 @@ class Moves:
                 self._network.send(peer, claim)
 
     def _needs_claim(self, peer: NodeId, now: float) -> bool:
+        """Return whether a peer may have a wrong address for this node."""
         raft = self._raft
         role = self._raft.role
         if isinstance(role, Leader):
@@ -292,23 +311,25 @@ class Moves:
 
     def conflicts(self, now: float) -> list[str]:
         """Return why this node, or another process that claims an address, is not accepted as a member there."""
-        heard = [each.refusal for each in self._claimants.values() if self._stands(each.last_at, now)]
-        own = self._refusal[0] if self._stands(self._refusal[1], now) else self._waiting(now)
+        heard = [each.refusal for each in self._claimants.values() if self._is_valid(each.last_at, now)]
+        own = self._refusal[0] if self._is_valid(self._refusal[1], now) else self._unanswered_warning(now)
         return list(dict.fromkeys(filter(None, [own, *heard])))
 
     def is_refused(self, now: float) -> bool:
         """Return whether a member has recently refused this process's address claim."""
         refusal, told_at = self._refusal
-        return bool(refusal) and self._stands(told_at, now)
+        return bool(refusal) and self._is_valid(told_at, now)
 
-    def _waiting(self, now: float) -> str:
+    def _unanswered_warning(self, now: float) -> str:
+        """Return a warning if this node has waited long for its move, and no member has answered; otherwise empty."""
         raft = self._raft
         if self._own is None or not raft.waits_for_move or now < self.led_at + LASTING_TIMEOUTS * self._timeout_ms:
             return ""
         return (
             f"{raft.id} is not moved to {self._own.peer}: no member answers there; if their addresses have changed too,"
-            f" {self._by_hand}"
+            f" {self._manual_fix}"
         )
 
-    def _stands(self, since: float, now: float) -> bool:
+    def _is_valid(self, since: float, now: float) -> bool:
+        """Return whether a claim or an answer that arrived at `since` is still valid."""
         return now < since + LASTING_TIMEOUTS * self._timeout_ms

@@ -41,8 +41,9 @@ CONTEXTS = range(1 << 47, 1 << 48)
 CONFIRMED_MS = 3_000
 """How long a confirmed read proves that a key is unknown. A rejected client reconnects within a second."""
 DOUBTED_MAX = 4_096
-_NAMED = msgspec.msgpack.encode(MACHINE)
-_HEAD_BYTES = 1 + 9 + 9 + len(_NAMED)
+"""How many unknown keys a follower tracks at a time."""
+_ENCODED_MACHINE = msgspec.msgpack.encode(MACHINE)
+_HEAD_BYTES = 1 + 9 + 9 + len(_ENCODED_MACHINE)
 """The name of the state machine for access keys lies within this many bytes of the start of a batch."""
 _DENIED = bytes([Answer.DENIED])
 
@@ -61,13 +62,15 @@ class Access:
         self.on_refusal = environment.on_refusal
         self.drop_subscribers = environment.drop_subscribers
         self._subscribers: set[Key] = set()
+        """The keys that were admitted to the events."""
         self._recovered: Index = raft.log.last_index
+        """The last index of the log when this process started."""
         self._replayed_at: Index | None = None
         """The last recovered entry that may revoke a key; None until it is looked for."""
-        self._doubted: dict[str, float] = {}
+        self._unknown_since: dict[str, float] = {}
         """When each unknown key was first seen."""
         self._asked = CONTEXTS.start, -inf
-        """The context of the newest read, and when it began; minus infinity once it is confirmed."""
+        """The context of the newest read, and when it began. That time is minus infinity once the read is confirmed."""
         self._confirmed: tuple[float, Index] = -inf, 0
         """When the newest confirmed read began, and its index."""
 
@@ -91,7 +94,9 @@ class Access:
         log = self._raft.log
         if self._replayed_at is None:
             entries = (each for each in log.unapplied(EntryKind.COMMAND) if each.index <= self._recovered)
-            self._replayed_at = max((each.index for each in entries if _NAMED in each.data[:_HEAD_BYTES]), default=0)
+            self._replayed_at = max(
+                (each.index for each in entries if _ENCODED_MACHINE in each.data[:_HEAD_BYTES]), default=0
+            )
         return log.last_applied >= min(self._replayed_at, log.last_index)
 
     def _is_unknown(self, public: str, now: float) -> bool:
@@ -99,9 +104,9 @@ class Access:
         raft = self._raft
         if raft.leader in (None, raft.id):
             return raft.is_established
-        if len(self._doubted) >= DOUBTED_MAX:
-            self._doubted.clear()
-        seen_at = self._doubted.setdefault(public, now)
+        if len(self._unknown_since) >= DOUBTED_MAX:
+            self._unknown_since.clear()
+        seen_at = self._unknown_since.setdefault(public, now)
         context, asked_at = self._asked
         is_due = now >= asked_at + raft.settings.election_timeout_upper_ms
         if is_due and raft.read_index(context + 1, now, follower=True):
@@ -116,7 +121,8 @@ class Access:
             return reads
         for read in reads:
             if read.context == context:
-                self._asked, self._confirmed = (context, -inf), (asked_at, read.index)
+                self._asked = context, -inf
+                self._confirmed = asked_at, read.index
         return [read for read in reads if read.context not in CONTEXTS]
 
     def keys_changed(self) -> None:
@@ -167,7 +173,7 @@ def sees_values(key: Key | None) -> bool:
 
 
 def sees_private_status(key: Key | None) -> bool:
-    """Return whether a key may see what scripts print, and the warnings about the users' state machines."""
+    """Return whether a key may see what hooks print, and the warnings about the users' state machines."""
     return key is None or not key.prefix
 
 
@@ -191,6 +197,7 @@ def _judge(request: Any, batch: bytes | None, key: Key) -> tuple[str, int]:
 
 
 def _watch_refusal(request: Queries, key: Key) -> str:
+    """Return why a key that is confined to a prefix may not start this watch; empty if it may."""
     try:
         (watch,) = map(decode_watch, request.queries)
         for start, end in watch.ranges:

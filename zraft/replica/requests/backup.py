@@ -41,8 +41,7 @@ class _Waiting(msgspec.Struct, frozen=True):
     client: bytes
     wanted: BackupRequest
     led: bool
-    """Whether this node led when it received the request.
-    If not, the core reports the loss of the read (`reads_lost`)."""
+    """Whether this node led when it received the request. If not, `reads_lost` reports a lost read."""
     key: Key | None
 
 
@@ -55,8 +54,12 @@ class _Backup:
         self.membership = membership
         self.requested_at = now
         """When the client last requested a piece."""
-        self.offset, self.piece, self.is_last = 0, b"", False
-        """The newest piece, and its position; empty until the first one is ready."""
+        self.offset = 0
+        """The position of `piece` in the backup."""
+        self.piece = b""
+        """The newest piece; empty until the first one is ready."""
+        self.is_last = False
+        """Whether `piece` ends the backup."""
         self.export = export
         self._next_piece: bytes | None = None
         """The piece after the newest, once it is taken from the export."""
@@ -72,7 +75,9 @@ class _Backup:
         if piece is None or (following := self.export.take()) is None:
             return False
         self.offset += len(self.piece)
-        self.piece, self._next_piece, self.is_last = piece, following, not following
+        self.piece = piece
+        self._next_piece = following
+        self.is_last = not following
         self._digest.update(piece)
         if self.is_last:
             self.export.close()
@@ -99,7 +104,7 @@ class Backups:
         self._machines = machines
         self._network = network
         self._backups: dict[int, _Backup] = {}
-        """The backups in progress, by the number that the client has chosen."""
+        """The backups in progress, by the number that the client has chosen (`BackupRequest.copy`)."""
         self._waiting: dict[int, _Waiting] = {}
         """By context: clients whose read is not confirmed yet."""
         self._confirmed: list[tuple[Index, _Waiting]] = []

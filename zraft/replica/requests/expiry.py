@@ -2,7 +2,7 @@
 
 The replicated state has the leases and their keys, but no clock. Only the leader knows when each lease was last kept
 alive. When a lease has expired, the leader proposes a command that removes its keys.
-From then on nothing saves the lease.
+From then on, no keep-alive can save the lease.
 
 A new leader does not know what its predecessor has heard. So it gives each lease its full TTL again: a change of leader
 can lengthen a lease, and never shortens it. A leader that was paused must not keep alive what its successor has ended.
@@ -73,7 +73,7 @@ class Expiry:
         self._proposed = 0
         """The index of the last proposed entry that revokes expired leases."""
         if machines.space is not None:
-            machines.space.on_lease = self._note
+            machines.space.on_lease = self._lease_changed
 
     @property
     def deadline(self) -> float:
@@ -83,7 +83,7 @@ class Expiry:
         if self._changed or (self._term != self._raft.term and self._machines.leases):
             return 0.0
         # While a revocation is in the log, there is nothing to do before it is applied.
-        return self._next() if self._timers and self._proposed <= self._raft.log.last_applied else inf
+        return self._next_check_at() if self._timers and self._proposed <= self._raft.log.last_applied else inf
 
     def propose(self, now: float, is_late: IsLate) -> None:
         """Propose to revoke the expired leases, if this node leads. Called in every turn."""
@@ -93,8 +93,8 @@ class Expiry:
                 self._timer_of(self._changed.popleft(), now)
             if is_late():
                 break
-        if self._timers and self._proposed <= self._raft.log.last_applied and now >= self._next():
-            self._end(self._expired(now), now)
+        if self._timers and self._proposed <= self._raft.log.last_applied and now >= self._next_check_at():
+            self._revoke(self._expired(now), now)
 
     def answer(self, queries: list[bytes], now: float, is_late: IsLate, key: Key | None = None) -> Result:
         """Answer `KeepAlive` queries that a quorum has confirmed; this node must be an established leader."""
@@ -115,6 +115,7 @@ class Expiry:
         return finish(answer_all(answering, queries, is_late))
 
     def _left_ms(self, number: int, now: float, renews: bool) -> int:
+        """Return the time that a lease has left, after a renewal if `renews`; -1 if it has ended."""
         timer = self._timer_of(number, now)
         if timer is None or now >= timer.ends_at:
             return -1
@@ -122,7 +123,8 @@ class Expiry:
             timer.ends_at = now + timer.lease.seconds * 1_000
         return int(timer.ends_at - now)
 
-    def _note(self, number: int) -> None:
+    def _lease_changed(self, number: int) -> None:
+        """Note that a lease has begun or ended."""
         if self._term:
             self._changed.append(number)
 
@@ -130,7 +132,10 @@ class Expiry:
         """Drop all timers when this node no longer leads; as a new leader, restart the TTL of every lease."""
         term = self._raft.term if self._raft.is_established else 0
         if self._term != term:
-            self._term, self._timers, self._due, self._proposed = term, {}, SortedKeys(), 0
+            self._term = term
+            self._timers = {}
+            self._due = SortedKeys()
+            self._proposed = 0
             self._changed = deque(self._machines.leases if term else ())
 
     def _timer_of(self, number: int, now: float) -> _Timer | None:
@@ -144,17 +149,18 @@ class Expiry:
         if lease is None:
             return None
         timer = self._timers[number] = _Timer(lease, now + lease.seconds * 1_000)
-        self._look_again(number, timer.ends_at)
+        self._schedule_check(number, timer.ends_at)
         return timer
 
-    def _look_again(self, number: int, at: float) -> None:
+    def _schedule_check(self, number: int, at: float) -> None:
         timer = self._timers[number]
         if timer.due:
             self._due.remove(timer.due)
         timer.due = _DUE.pack(at, number)
         self._due.add(timer.due)
 
-    def _next(self) -> float:
+    def _next_check_at(self) -> float:
+        """Return when the first timer is to be checked."""
         return float(_DUE.unpack(next(self._due.since(b"")))[0])
 
     def _expired(self, now: float) -> list[int]:
@@ -166,13 +172,14 @@ class Expiry:
                 break
             timer = self._timer_of(number, now)
             if timer is not None and timer.ends_at > now:
-                self._look_again(number, timer.ends_at)
+                self._schedule_check(number, timer.ends_at)
             elif timer is not None:
                 found.append(number)
                 keys += len(timer.lease.keys)
         return found
 
-    def _end(self, numbers: list[int], now: float) -> None:
+    def _revoke(self, numbers: list[int], now: float) -> None:
+        """Propose to revoke these leases, except those that an entry in the log already revokes."""
         if not numbers:
             return
         revoked = {*_revoked_by(self._raft.log.unapplied(EntryKind.COMMAND))}
@@ -183,7 +190,7 @@ class Expiry:
         # If an entry is refused, lost or not carried out, its leases are still there then.
         again = now + self._raft.settings.heartbeat_interval_ms
         for number in numbers:
-            self._look_again(number, again)
+            self._schedule_check(number, again)
 
 
 def _revoked_by(entries: Iterable[Entry]) -> Iterator[int]:

@@ -1,4 +1,8 @@
-"""The requests of ``zraft job stop`` and ``zraft job start``. Only the leader answers them."""
+"""The requests of ``zraft job stop`` and ``zraft job start``. Only the leader answers them.
+
+Both are log entries. The stop that is in effect, from its entry until the next start, is the `StandingStop`. A client
+polls it with a linearizable read, to learn when the job has ended on all nodes (`job.stop_proof`).
+"""
 
 import msgspec
 
@@ -37,8 +41,8 @@ class JobStops:
         self._reads: dict[int, tuple[bytes, int]] = {}
         """Client and id of the queries that wait for a heartbeat round, by context."""
         self._context = CONTEXTS.start
-        self._stood: StandingStop | None = None
-        """The stop that stood when this leader let the newest stop or start into its log."""
+        self._stop_before: StandingStop | None = None
+        """The stop that was in effect when this leader let the newest stop or start into its log."""
 
     def entry_for(self, request: JobStopRequest, now: float) -> Stop | Start | Result:
         """Return the entry to propose, or the refusal. A repeated request gets an entry too, which changes nothing."""
@@ -51,7 +55,7 @@ class JobStops:
         is_ending_term = self._proof.lease.must_end_term and self._proof.lease.finishing is None
         if self._raft.log.has_unapplied(EntryKind.SCRIPT_LEASE) or is_ending_term:
             return Result(Outcome.REFUSED, message=_BUSY)
-        self._stood = state.standing_stop
+        self._stop_before = state.standing_stop
         if not request.is_stopped:
             return Start()
         if state.paused:
@@ -62,13 +66,13 @@ class JobStops:
     def applied(self, entry: Entry) -> None:
         """Publish a stop or a start that this leader has proposed, unless it has changed nothing."""
         change = read_entry(entry.data)
-        if isinstance(change, Stop) and self._stood is None:
+        if isinstance(change, Stop) and self._stop_before is None:
             ends_term = self._proof.lease.must_end_term and not self._raft.policy.must_finish
             stopped = JobEvent(what=JobChange.STOPPED, reason=change.reason, ends_term=ends_term)
             self._environment.publisher.publish(stopped)
             self._environment.log("INFO", "job stopped by command")
-        elif isinstance(change, Start) and self._stood is not None:
-            stop = self._stood.order
+        elif isinstance(change, Start) and self._stop_before is not None:
+            stop = self._stop_before.order
             started = JobEvent(what=JobChange.STARTED, stopped_ms=stop.at_ms, stop_reason=stop.reason)
             self._environment.publisher.publish(started)
             self._environment.log("INFO", "job started by command")
@@ -97,7 +101,7 @@ class JobStops:
         self._reads.clear()
 
     def _answer(self, client: bytes, id: int) -> None:
-        # Only entries of this kind change the stop. Without one, the state is at least as new as the read's index.
+        # Only entries of this kind change the stop. If none is unapplied, the state is as new as the read needs.
         if self._raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):
             self._refuse(client, id, _BUSY)
             return

@@ -79,9 +79,9 @@ class MembershipRequests:
         """Answer the requests whose change is complete with this entry."""
         if not self._changes or entry.kind != EntryKind.MEMBERSHIP or decode_membership(entry.data).outgoing:
             return
-        over = [caller for caller in self._changes if caller.index <= entry.index]
+        completed = [caller for caller in self._changes if caller.index <= entry.index]
         self._changes = [caller for caller in self._changes if caller.index > entry.index]
-        for caller in over:
+        for caller in completed:
             self._answer(caller)
 
     def confirmed(self, reads: list[ReadReady]) -> list[ReadReady]:
@@ -139,6 +139,7 @@ class MembershipRequests:
         )
 
     def _may_bar(self, leader: Leader) -> bool:
+        """Return whether a removal is recorded to keep the node out. No member may be too old for that."""
         return self._bars_removed and not any(each.is_too_old(feature_level.KEYS) for each in leader.progress.values())
 
     def _has_joined(self, joining: Joining) -> bool:
@@ -156,6 +157,7 @@ class MembershipRequests:
         return True
 
     def _check(self, joining: Joining, together: list[Joining]) -> None:
+        """Raise `Refused` unless a new node has a valid name, and valid endpoints that no other node uses."""
         if not _NAME.fullmatch(joining.node) or joining.node in (".", ".."):
             raise Refused(f"invalid node name {joining.node!r}; use 1 to 64 characters of A-Z a-z 0-9 . _ -")
         own = msgspec.structs.astuple(joining.endpoints)
@@ -188,6 +190,7 @@ class MembershipRequests:
     # -- answers -------------------------------------------------------------------------------------------------------
 
     def _read(self, caller: _Caller, now: float) -> None:
+        """Start a linearizable read, after which the caller gets the members."""
         context = self._next_context
         self._next_context = self._next_context - 1
         self._reads[context] = caller
@@ -223,13 +226,20 @@ class MembershipRequests:
         current = self._raft.memberships.current
         own = node == raft.id
         progress = leader.progress.get(node)
+        promote = None
+        if role == "learner":
+            promote = "manual" if node in current.manual else "auto"
+        if own:
+            match_index = raft.log.stable_index
+        else:
+            match_index = 0 if progress is None else progress.match_index
         return Member(
             node=node,
             role=role,
             leader=own,
-            promote=None if role != "learner" else "manual" if node in current.manual else "auto",
+            promote=promote,
             replaces=current.replacing.get(node),
-            match_index=raft.log.stable_index if own else 0 if progress is None else progress.match_index,
+            match_index=match_index,
             answers=own or leader.reconfiguration.answers(node),
             lost_data=node in leader.reconfiguration.lost,
             endpoints=endpoints,

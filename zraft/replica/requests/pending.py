@@ -72,12 +72,15 @@ from zraft.wire.scriptlease import Drain, Pause, entry_data
 REQUESTS_MAX = 16_384
 """Limit of requests that wait at one node."""
 COMMANDS_MAX = 262_144
-"""Limit of commands that wait, over all batches.
-The core limits their bytes, together with all other uncommitted entries."""
-QUERIES_MAX, QUERIES_BYTES_MAX = 262_144, 64 << 20
-"""Limits of queries that wait: their number and their bytes."""
-EARLY_MAX, EARLY_BYTES_MAX = 256, 16 << 20
-"""Limits of requests that wait for the end of an election: their number, and the bytes of their batches."""
+"""Limit of commands that wait, over all batches. The core limits their bytes, with all other uncommitted entries."""
+QUERIES_MAX = 262_144
+"""Limit of queries that wait."""
+QUERIES_BYTES_MAX = 64 << 20
+"""Limit of the bytes of those queries."""
+EARLY_MAX = 256
+"""Limit of requests that wait for the end of an election."""
+EARLY_BYTES_MAX = 16 << 20
+"""Limit of the bytes in the batches of those requests."""
 SESSION_BATCHES_MAX = 64
 """Limit of waiting batches per session. A client sends one at a time, and repeats it if there is no reply."""
 _encode = msgspec.msgpack.Encoder().encode
@@ -146,7 +149,9 @@ class PendingRequests:
         self._network = network
         self._proposals: dict[Index, _Proposal] = {}
         self._reads: dict[int, _Read] = {}
+        """The reads that wait for a heartbeat round, by context."""
         self._confirmed: deque[tuple[Index, _Read]] = deque()
+        """The confirmed reads, each with the index that must be applied before its answer."""
         self._timed: deque[tuple[Index, Leader, _Read]] = deque()
         """Reads that wait for a newer cluster time, each with the index that brings it and the leader role then."""
         self._keep_alives: deque[_Read] = deque()
@@ -157,6 +162,7 @@ class PendingRequests:
         self._newest: dict[int, _Proposal] = {}
         """Each session's newest proposal. A retry joins it, since a second entry would make a slow network slower."""
         self._repetitions = 0
+        """How many retries of clients have joined a waiting proposal."""
         self._queries_waiting = 0
         self._query_bytes_waiting = 0
         self._next_context = 1
@@ -305,7 +311,8 @@ class PendingRequests:
             if self._timed and self._timed[0][0] <= self._raft.log.last_applied:
                 _, waited_as, read = self._timed.popleft()
             else:
-                waited_as, (_, read) = None, self._confirmed.popleft()
+                waited_as = None
+                _, read = self._confirmed.popleft()
             self._count_queries(read.request, -1)
             if self._is_revoked(read):
                 continue
@@ -323,7 +330,10 @@ class PendingRequests:
                 return
 
     def _settle_time(self, read: _Read, waited_as: Leader | None, now: float) -> bool:
-        """Return whether the applied cluster time is fresh enough for a read. If not, requeue or refuse the read."""
+        """Return whether the applied cluster time is fresh enough for a read. If not, requeue or refuse the read.
+
+        `waited_as` is the leader role in which the read has already waited for a newer time; None if it has not.
+        """
         if not read.led:
             return True
         leader = self._raft.role
@@ -410,6 +420,7 @@ class PendingRequests:
             self._refuse(read.client, read.request.id, Outcome.REFUSED, "leadership moved")
 
     def _commands(self, client: bytes, request: Commands, data: bytes, now: float) -> None:
+        """Check a batch of commands, and propose it or refuse it."""
         if len(data) > BATCH_BYTES_MAX:
             self._refuse(
                 client,
@@ -464,6 +475,7 @@ class PendingRequests:
     def _propose(
         self, client: bytes, request: int, kind: EntryKind, data: bytes, now: float, *, batch: Batch | None = None
     ) -> None:
+        """Propose an entry for a client, unless a limit forbids that. A retry joins its waiting proposal."""
         if busy := self._exceeded_limit(kind, batch):
             self._refuse(client, request, Outcome.REFUSED, busy)
             return
@@ -503,12 +515,14 @@ class PendingRequests:
         return ""
 
     def _count_batch(self, batch: Batch, times: int) -> None:
+        """Add a batch to the counts of waiting work `times` times; a negative number removes it."""
         self._commands_waiting += times * len(batch.commands)
         self._batches_waiting[batch.session] += times
         if not self._batches_waiting[batch.session]:
             del self._batches_waiting[batch.session], self._newest[batch.session]
 
     def _queries(self, client: bytes, request: Queries, now: float, key: Key | None) -> None:
+        """Pass a watch on, or start the read for other queries, or refuse them."""
         if request.machine == CHANGES:
             self.watches.request(client, request, now, key)
             return
@@ -537,6 +551,7 @@ class PendingRequests:
             self._refuse(client, request.id, Outcome.REFUSED, why)
 
     def _count_queries(self, request: Queries, one: int) -> None:
+        """Add a request to the counts of waiting queries if `one` is 1; remove it if `one` is -1."""
         self._queries_waiting += one * len(request.queries)
         self._query_bytes_waiting += one * sum(map(len, request.queries))
 

@@ -26,11 +26,14 @@ from zraft.replica.usage import Usage
 from zraft.wire.query_watch import Watched, answer_digest
 from zraft.wire.requests import QUERY_WATCH_S, REVOKED, Answer, Outcome, Queries, Reply
 
-WATCHED_MAX, WATCHED_BYTES_MAX = 100_000, 64 << 20
-"""Limits of the watched queries of all clients: their number and their bytes."""
+WATCHED_MAX = 100_000
+"""Limit of the watched queries of all clients."""
+WATCHED_BYTES_MAX = 64 << 20
+"""Limit of the bytes of those queries."""
 _DIFFERS = bytes([Answer.DONE])
 _SAME = bytes([Answer.DEFERRED])
 _FOR_ALL = (feature_level.MACHINE, migration.MACHINE)
+"""The built-in machines whose entries may change any machine of the user."""
 _NO_ANSWER = b"none"
 """The digest of a query that fails. The client learns why when it asks itself."""
 _decode = msgspec.msgpack.Decoder(Watched).decode
@@ -86,7 +89,9 @@ class QueryWatches:
         self._woken: OrderedDict[_Client, None] = OrderedDict()
         """The clients that have an outdated answer, and no reply yet."""
         self._count = 0
+        """The number of watched queries, over all clients."""
         self._size = 0
+        """The bytes of those queries."""
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
@@ -126,12 +131,14 @@ class QueryWatches:
             question.clients.setdefault(each.digest, {})[client] = None
             client.watched.append((question, each.digest))
         self._clients[client.name] = client
-        self._count, self._size = self._count + len(watched), self._size + client.size
+        self._count += len(watched)
+        self._size += client.size
 
     def _remove(self, client: _Client) -> None:
         del self._clients[client.name]
         self._woken.pop(client, None)
-        self._count, self._size = self._count - len(client.watched), self._size - client.size
+        self._count -= len(client.watched)
+        self._size -= client.size
         for question, digest in dict.fromkeys(client.watched):
             del question.clients[digest][client]
             if not question.clients[digest]:
@@ -171,14 +178,15 @@ class QueryWatches:
         for machine in changed:
             self._due.update(dict.fromkeys(self._questions.get(machine, {}).values()))
         while self._due:
-            yield from self._look(self._due.popitem(last=False)[0])
+            yield from self._rerun(self._due.popitem(last=False)[0])
             if is_late():
                 break
         while self._woken:
             self._reply(next(iter(self._woken)))
             yield
 
-    def _look(self, question: _Question) -> Work[None]:
+    def _rerun(self, question: _Question) -> Work[None]:
+        """Run a query again, and queue the clients that have another answer."""
         answer = yield from self._machines.answering(question.machine, question.query)
         self._usage.note(question.machine)
         question.digest = answer_digest(answer[1:]) if answer[0] == Answer.DONE else _NO_ANSWER
@@ -203,6 +211,7 @@ class QueryWatches:
         self._end(list(self._clients.values()), Outcome.REFUSED, why)
 
     def _reply(self, client: _Client) -> None:
+        """End a client's long poll, and tell it for each query whether the answer has changed."""
         answers = [_SAME if question.digest in (None, digest) else _DIFFERS for question, digest in client.watched]
         self._remove(client)
         reply = Reply(client.request, Outcome.DONE, answers, self._raft.leader, "", self._machines.header)

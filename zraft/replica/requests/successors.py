@@ -33,6 +33,7 @@ def why_not_leader(target: NodeId, leader: Leader) -> str:
 
 
 def _why_not_fit(node: NodeId, leader: Leader) -> str:
+    """Return why a node is unfit to run the job, by its last report; empty if it is fit."""
     policy = leader.state.policy
     report = _report_of(node, leader)
     declines = leader.transfer.standing_of(node).declines  # A node before version 0.13 has no report.
@@ -40,6 +41,7 @@ def _why_not_fit(node: NodeId, leader: Leader) -> str:
 
 
 def _why_no_substitute(node: NodeId, leader: Leader) -> str:
+    """Return why a node could not run the job in place of another one."""
     return _why_not_fit(node, leader) or lack_of(condition_in(_report_of(node, leader)))
 
 
@@ -92,7 +94,7 @@ def pause_refusal(request: HooksPause, raft: Raft, machines: Machines) -> Result
 
 
 def _why_last(node: NodeId, raft: Raft, leader: Leader) -> str:
-    """Return why no other voter could run the leader script in place of `node`; empty if one could."""
+    """Return why no other voter could run the job in place of `node`; empty if one could."""
     connected = leader.transfer.connected()
     drained = leader.transfer.standing_of(node)
     others = {each: connected.get(each) for each in raft.memberships.current.voters if each != node}

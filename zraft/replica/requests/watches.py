@@ -5,6 +5,9 @@ has. A client has one such query at a time: a new one takes the place of the one
 
 A change costs time only for the queries that it matches: an index finds them, and the others are not looked at. A
 client asks for the same keys again and again. So its ranges stay in the index for a while after its answer.
+
+A client with a waiting query is either *due* or *idle*. A due client is queued to be checked for changes. If there are
+none, it becomes idle, until the index finds a change that matches it.
 """
 
 from collections import deque
@@ -92,7 +95,7 @@ class Watches:
         """The clients that have timed out, but are still in the range index."""
         self._index = RangeIndex[_Client]()
         self._seen = (0, 0)
-        """The store's revision, and the oldest one that it knew, when its changes were last looked up in the index."""
+        """A pair: the store's revision and its compacted revision, when changes were last looked up in the index."""
         self._shared: dict[tuple[bytes, int, bool, int], bytes] = {}
         """Caches answers by query, for clients that ask the same. Cleared when no client is due."""
         self._leaderless_since = inf
@@ -124,14 +127,17 @@ class Watches:
         if ranges is not client.query.ranges:
             client.encoded_ranges = encoded
             client.is_indexed = False
-        client.request, client.asked_from = request.id, query.first or space.revision + 1
+        client.request = request.id
+        client.asked_from = query.first or space.revision + 1
         client.query = WatchRest(client.asked_from, ranges, query.previous, query.known)
         self._due[client] = None
-        self._keep(client, now)
+        self._restart_timeout(client, now)
 
-    def _keep(self, client: _Client, now: float) -> None:
+    def _restart_timeout(self, client: _Client, now: float) -> None:
+        """Restart a client's timeout, which moves it to the end of `_clients`."""
         self._clients.pop(client.name, None)
-        self._clients[client.name], client.until = client, now + WAIT_MS
+        self._clients[client.name] = client
+        client.until = now + WAIT_MS
 
     # -- news ----------------------------------------------------------------------------------------------------------
 
@@ -159,7 +165,7 @@ class Watches:
                 yield from self._put_into_index(self._gone[0], [])
                 self._gone.popleft()
             else:
-                yield from self._look(space, next(iter(self._due)))
+                yield from self._check_client(space, next(iter(self._due)))
             if is_late():
                 break
         if not self._due:
@@ -190,7 +196,7 @@ class Watches:
             del self._idle[client]
             self._due[client] = None
 
-    def _look(self, space: KeySpace, client: _Client) -> Work[None]:
+    def _check_client(self, space: KeySpace, client: _Client) -> Work[None]:
         """Answer a watch if changes match it, or mark it idle. Its query may be replaced while this job pauses."""
         if client.request is None:
             del self._due[client]
@@ -201,7 +207,8 @@ class Watches:
         first = query.first
         if answer is None:
             news = yield from changes.read(space, query, self._machines.term)
-            first, has_more = news.next, news.next <= space.revision  # One answer scans only so many revisions.
+            first = news.next
+            has_more = news.next <= space.revision  # One answer scans only so many revisions.
             if news.changes or news.compacted or has_more or client.asked_from < space.compacted:
                 answer = self._share(key, news)
             elif not client.is_indexed:
@@ -244,27 +251,30 @@ class Watches:
         if not self._clients:
             self._leaderless_since = self.deadline = inf
             return
-        lonely_at = self._lonely_at(now)
-        if now >= lonely_at:
+        refuse_at = self._leaderless_timeout_at(now)
+        if now >= refuse_at:
             self.refuse_all("this node hears no leader")
         while self._clients and (oldest := next(iter(self._clients.values()))).until <= now:
             if oldest.request is None:
                 self._gone.append(self._clients.pop(oldest.name))
             else:
                 self._answer_nothing(oldest)
-                self._keep(oldest, now)
+                self._restart_timeout(oldest, now)
         until = next(iter(self._clients.values())).until if self._clients else inf
-        self.deadline = now if self._gone else min(until, lonely_at if self._idle or self._due else inf)
+        if self._gone:
+            self.deadline = now
+        else:
+            self.deadline = min(until, refuse_at if self._idle or self._due else inf)
 
-    def _lonely_at(self, now: float) -> float:
+    def _leaderless_timeout_at(self, now: float) -> float:
         """Return when this node will have been without a leader for so long that its watches may miss changes."""
         raft = self._raft
-        patience_ms = self._raft.settings.election_timeout_upper_ms
+        timeout_ms = self._raft.settings.election_timeout_upper_ms
         self._leaderless_since = min(self._leaderless_since, now) if raft.leader is None else inf
         if raft.leader is None or isinstance(raft.role, Leader):
-            return self._leaderless_since + patience_ms
+            return self._leaderless_since + timeout_ms
         # A removed node and a learner never stand for election, so they do not forget a leader that is silent.
-        return raft.role.timer_from + 2 * patience_ms
+        return raft.role.timer_from + 2 * timeout_ms
 
     # -- answers -------------------------------------------------------------------------------------------------------
 

@@ -1,5 +1,5 @@
 """What a leader does once its members run newer code.
 
-`feature_level` enables a new version of zraft, and by `rollout` that of a user's class. `migration` writes the state of
-a changed class into the log.
+`feature_level` enables a new version of zraft or of a user's class. `rollout` compares the members' classes for that.
+`migration` writes the state of a changed class into the log.
 """

@@ -1,6 +1,8 @@
 """Raises the feature level, and enables the schemas of users' machines, once all members support them.
 
-See `zraft.machines.feature_level`.
+The *feature level* is the newest set of zraft's features that all members support. A *schema* lists what the class of a
+user's machine offers, such as its commands. The leader *enables* both by a log entry, and refuses what needs them until
+then. See `zraft.machines.feature_level`.
 """
 
 from math import inf
@@ -26,6 +28,7 @@ from zraft.wire.requests import Answer, Batch, Outcome
 
 _encode = msgspec.msgpack.Encoder().encode
 AGREEING = "the nodes have not agreed yet on what they all know"
+"""The refusal of a request that may succeed in a moment, so that the client asks again."""
 _NEEDS = {
     bytes([Answer.INVALID]) + refusal.encode(): (level, words)
     for refusal, level, words in (
@@ -53,7 +56,7 @@ class LevelRaiser:
         self._machines = machines
         self._proposed: EntryId | None = None
         """The newest entry that this node has proposed to raise the level or to enable schemas."""
-        self._coming: Schemas = {}
+        self._proposed_schemas: Schemas = {}
         """The schemas that the newest proposed entry enables."""
         self._term: Term = 0
         """The newest term in which this node led."""
@@ -76,6 +79,7 @@ class LevelRaiser:
         return not self._machines.feature_level and isinstance(role, Leader) and self._awaits_answers(role, 1, now)
 
     def _awaits_answers(self, role: Leader, level: int, now: float) -> bool:
+        """Return whether this leader is new, and no member is known to be too old for `level`."""
         is_old = any(role.progress[peer].is_too_old(level) for peer in self._raft.peers)
         return self._led_for(now) < self._raft.settings.election_timeout_upper_ms and not is_old
 
@@ -96,14 +100,16 @@ class LevelRaiser:
         if rollout is None or not raft.is_established or self._is_in_flight:
             return
         enabled = self._machines.feature_level
-        ripe = rollout.ripe()
+        supported = rollout.ripe()
         # A machine that may have data must be enabled with the level, or the next snapshot would leave it out.
-        is_whole = self._machines.own.ungated <= ripe.keys() or enabled >= feature_level.OWN_MACHINES
-        higher = range(FEATURE_LEVEL if is_whole else feature_level.OWN_MACHINES - 1, enabled, -1)
-        level = next((each for each in higher if not self._lagging(each)), enabled)
-        self._coming = ripe if level >= feature_level.OWN_MACHINES else {}
-        if level > enabled or self._coming:
-            data = _encode(Batch(OWN_SESSION, 0, feature_level.MACHINE, feature_level.commands(level, self._coming)))
+        keeps_all_data = self._machines.own.ungated <= supported.keys() or enabled >= feature_level.OWN_MACHINES
+        higher_levels = range(FEATURE_LEVEL if keeps_all_data else feature_level.OWN_MACHINES - 1, enabled, -1)
+        level = next((each for each in higher_levels if not self._lagging(each)), enabled)
+        self._proposed_schemas = supported if level >= feature_level.OWN_MACHINES else {}
+        if level > enabled or self._proposed_schemas:
+            data = _encode(
+                Batch(OWN_SESSION, 0, feature_level.MACHINE, feature_level.commands(level, self._proposed_schemas))
+            )
             self._proposed = raft.propose(EntryKind.COMMAND, data, now)
 
     @property
@@ -143,15 +149,16 @@ class LevelRaiser:
         return self.too_early(feature_level.MACHINES_FROM[machine], "0.8", now)
 
     def _own_refusal(self, machine: str, now: float) -> Result | None:
+        """Return the refusal for a user's machine that this node lacks, or whose schema is not fully enabled."""
         rollout = self._rollout()
         if rollout is None:
             return Result(Outcome.REFUSED, message="this node does not lead")
         if not rollout.is_known(machine):
             return Result(Outcome.INVALID, message=no_machine(machine))
         self.propose(now)
-        if machine in self._coming and self._is_in_flight:
+        if machine in self._proposed_schemas and self._is_in_flight:
             return None  # The commands follow the entry that enables the schema.
-        if self._may_come(rollout, machine, now):
+        if self._may_be_enabled_soon(rollout, machine, now):
             return Result(Outcome.REFUSED, message=f"{AGREEING}: {rollout.reason(machine, THE_MACHINE)}")
         if self._machines.has_begun(machine) and (
             machine in self._machines.own.enabled or not rollout.without(machine)
@@ -159,7 +166,7 @@ class LevelRaiser:
             return None
         return Result(Outcome.INVALID, message=self._schema_not_enabled(machine, THE_MACHINE))
 
-    def _may_come(self, rollout: Rollout, machine: str, now: float) -> bool:
+    def _may_be_enabled_soon(self, rollout: Rollout, machine: str, now: float) -> bool:
         """Return whether a newer schema of a machine may be enabled in a moment, so that its calls should wait."""
         if machine not in self._ahead:
             return False
@@ -173,6 +180,7 @@ class LevelRaiser:
         return is_early and bool(rollout.silent) and not rollout.without(machine)
 
     def _schema_not_enabled(self, machine: str, name: str) -> str:
+        """Return the text which says that `name`, a part of a machine's schema, is not enabled, and why."""
         rollout = self._rollout()
         reason = (
             "not all members have it; zraft status shows which" if rollout is None else rollout.reason(machine, name)
@@ -185,7 +193,11 @@ class LevelRaiser:
         rollout = self._rollout()
         if rollout is None:
             return []
-        waiting = [(machine, name) for machine, name in rollout.waiting() if not self._may_come(rollout, machine, now)]
+        waiting = [
+            (machine, name)
+            for machine, name in rollout.waiting()
+            if not self._may_be_enabled_soon(rollout, machine, now)
+        ]
         is_used = self._machines.has_begun
         return [
             one_line(self._schema_not_enabled(machine, name))
@@ -214,10 +226,11 @@ class LevelRaiser:
         return Result(result.outcome, answers, result.message)
 
     def _own_explained(self, result: Result, answers: list[bytes], machine: str, now: float) -> Result:
+        """Do what `explained` does, for the answers of a user's machine."""
         refusals = {each for each in answers if each.endswith(_SCHEMA_NOT_ENABLED) and each.startswith(_INVALID)}
         if not refusals:
             return result
-        if now < inf and (rollout := self._rollout()) is not None and self._may_come(rollout, machine, now):
+        if now < inf and (rollout := self._rollout()) is not None and self._may_be_enabled_soon(rollout, machine, now):
             return Result(Outcome.REFUSED, message=AGREEING)
         names = {each: each[1 : -len(_SCHEMA_NOT_ENABLED)].decode(errors="replace") for each in refusals}
         texts = {each: _INVALID + self._schema_not_enabled(machine, name).encode() for each, name in names.items()}
@@ -233,6 +246,7 @@ class LevelRaiser:
         return Result(Outcome.INVALID, message=self._reason(level, f"this needs zraft {version}"))
 
     def _reason(self, level: int, words: str) -> str:
+        """Return `words`, which name a version, continued with the members that do not know `level`."""
         lagging = self._lagging(level) if isinstance(self._raft.role, Leader) else []
         names = ", ".join(lagging) or "zraft status shows which"
         return f"{words} or later on all nodes; some run an older version, or do not answer: {names}"

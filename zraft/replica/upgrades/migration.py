@@ -1,4 +1,9 @@
-"""The leader's part in a migration: writes the state of a class into the log; see `zraft.machines.migration`."""
+"""The leader's part in a migration: writes the state of a class into the log; see `zraft.machines.migration`.
+
+An attempt is a series of log entries, its *steps*. The leader proposes `Step.BEGIN`. When that entry is applied, the
+leader starts an `Export` of the class's state. It proposes each piece of the export as a `Step.PIECE`, and then
+`Step.END`. If the export fails, it proposes `Step.ABORT` instead, and retries after the next command for that class.
+"""
 
 from collections.abc import Callable
 from math import inf
@@ -19,8 +24,11 @@ from zraft.wire.requests import Batch
 UNCOMMITTED_BYTES_MAX = 1 << 20
 """The uncommitted bytes at which a migration pauses, so that it does not delay the commands of clients."""
 LOOK_EVERY_MS = 10.0
-WITHIN_MS, RETRY_MS = 600_000.0, 10_000.0
-"""The timeout of a migration attempt, and the minimum delay after a failed attempt."""
+"""How often to poll a running export for its next piece."""
+WITHIN_MS = 600_000.0
+"""The timeout of a migration attempt."""
+RETRY_MS = 10_000.0
+"""The minimum delay after a failed attempt."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -34,12 +42,14 @@ class Migrations:
         self._log = log
         self._term: Term = 0
         """The term to which the current attempt and the retry times belong."""
-        self._last: EntryId | None = None
-        """The newest step that this node has proposed."""
+        self._last_proposed: EntryId | None = None
+        """The id of the newest step that this node has proposed in this term."""
         self._export: Export | None = None
-        self._next: Command | None = None
-        """A step that the core has not accepted yet."""
-        self._until = inf
+        """The running export of the state; None outside an attempt of this node."""
+        self._pending_step: Command | None = None
+        """A step that the core has refused, and that must be proposed again before any other."""
+        self._export_deadline = inf
+        """When the running export times out."""
         self._retry_at: dict[str, float] = {}
         """When to retry each machine's failed migration; infinite until a command may have removed the cause."""
         self._warnings: dict[str, str] = {}
@@ -69,37 +79,45 @@ class Migrations:
         if self._term != self._raft.term:
             self.close()
             self._term = self._raft.term
-            self._last = None
+            self._last_proposed = None
             self._retry_at = {}
         attempt = self._machines.migration
         if attempt is None:
             self.close()
             self._begin(now)
         while attempt is not None and self._raft.log.uncommitted_bytes < UNCOMMITTED_BYTES_MAX:
-            self._next = self._next or self._next_step(attempt.machine, now)
-            if self._next is None or not self._propose(self._next, now):
+            self._pending_step = self._pending_step or self._next_step(attempt.machine, now)
+            if self._pending_step is None or not self._propose(self._pending_step, now):
                 return
-            self._next = None
+            self._pending_step = None
 
     def _begin(self, now: float) -> None:
+        """Propose to begin the first migration that is due, unless this leader's last step is not applied yet."""
         for name, machine in self._machines.own.classes.items():
             if machine.awaits_migration and now >= self._retry_at.get(name, 0.0):
-                if self._raft.is_established and (self._last is None or self._last.index <= self._machines.index):
+                may_propose = self._raft.is_established and (
+                    self._last_proposed is None or self._last_proposed.index <= self._machines.index
+                )
+                if may_propose:
                     self._propose(Command(Step.BEGIN, name), now)
                 return
 
     def _next_step(self, name: str, now: float) -> Command | None:
+        """Return the next step from the export: a piece, the end, or the abort; None if none is ready."""
         if self._export is None:
             return None
         try:
             piece = self._export.take()
-            if piece is None and now >= self._until:
+            if piece is None and now >= self._export_deadline:
                 raise StorageError("it did not finish in time")
         except StorageError as error:
-            public = f"the state machine {name} is not upgraded, so its nodes may have diverged"
+            without_values = f"the state machine {name} is not upgraded, so its nodes may have diverged"
             self._warn(
                 name,
-                Confidential(f"{public}: {error}; send a command that removes the cause, or fix the class", public),
+                Confidential(
+                    f"{without_values}: {error}; send a command that removes the cause, or fix the class",
+                    without_values,
+                ),
             )
             self._retry_at[name] = inf
             self.close()
@@ -110,22 +128,24 @@ class Migrations:
         return None if piece is None else Command(Step.PIECE, name, piece)
 
     def _propose(self, command: Command, now: float) -> bool:
+        """Propose a step; return whether the core has accepted it."""
         data = _encode(Batch(OWN_SESSION, 0, migration.MACHINE, [migration.encode(command)]))
         id = self._raft.propose(EntryKind.COMMAND, data, now)
-        self._last = id or self._last
+        self._last_proposed = id or self._last_proposed
         return id is not None
 
     def applied(self, entry: EntryId, now: float) -> None:
         """Note an entry that was just applied. If it has begun an attempt of this node, export the state as of now."""
         machines = self._machines
         name = self._machines.last_machine
-        if self._retry_at.get(name) == inf:
+        awaited_command = self._retry_at.get(name) == inf
+        if awaited_command:
             self._retry_at[name] = now + RETRY_MS
         attempt = machines.migration
-        if entry == self._last and attempt is not None and not attempt.pieces and self._export is None:
+        if entry == self._last_proposed and attempt is not None and not attempt.pieces and self._export is None:
             machine = machines.own.classes[attempt.machine]
             self._export = self._begin_export(lambda: chunks_of(attempt.machine, machine))
-            self._until = now + WITHIN_MS
+            self._export_deadline = now + WITHIN_MS
 
     def completed(self, done: Completed, *, is_replayed: bool) -> None:
         """Report the end of a migration. A replay from a legacy snapshot may differ although this node never did."""
@@ -148,4 +168,4 @@ class Migrations:
         if self._export is not None:
             self._export.close()
         self._export = None
-        self._next = None
+        self._pending_step = None

@@ -1,4 +1,8 @@
-"""Compares the members' schemas on the leader: what can be enabled, and which members hold up the rest."""
+"""Compares the members' schemas on the leader: what can be enabled, and which members hold up the rest.
+
+A *schema* lists what the class of a user's machine offers. A `name` is one item of it, such as a command, a field or a
+version. The name `THE_MACHINE` stands for the machine as a whole.
+"""
 
 from zraft.machines.schemas import AS, AS_DEFAULT, EXACT, GRAPHS, URLS, missing_from
 from zraft.machines.user.versions import THE_MACHINE, OwnMachines, common, merged
@@ -14,9 +18,11 @@ class Rollout:
         state = leader.state
         peers = {peer: leader.progress[peer] for peer in state.peers}
         self._offers = {state.id: own.offered} | {peer: each.machines or {} for peer, each in peers.items()}
+        """The schemas of each member, by machine."""
         self.silent = [peer for peer, each in peers.items() if each.feature_level is None]
         """The members that have not answered this leader yet."""
         self._old = [peer for peer, each in peers.items() if each.feature_level is not None and each.machines is None]
+        """The members whose version of zraft reports no schemas."""
 
     def ripe(self) -> Schemas:
         """Return the schemas that all members support, and that go beyond the enabled schemas."""
@@ -81,6 +87,7 @@ def _new_names(schema: Schema, enabled: Schema) -> list[str]:
 
 
 def _has(schema: Schema | None, name: str) -> bool:
+    """Return whether a schema contains a name. A name such as ``version 3`` is also met by any later version."""
     if schema is None:
         return False
     word, _, number = name.partition(" ")
