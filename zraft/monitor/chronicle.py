@@ -1,4 +1,4 @@
-"""Reports a cluster as lines that are printed once: the screen's timeline, the output of scripts, and readiness.
+"""Reports a cluster as lines that are printed once: the screen's timeline, the output of hooks, and readiness.
 
 The screen rewrites its lines as it learns more. A printed line cannot be taken back, so each one waits a moment first.
 """
@@ -47,19 +47,21 @@ class Chronicle:
         self._began_ms = began_ms
         self._events: list[Decoded] = []
         self._is_stale = False
-        self._known: dict[Hashable, tuple[float, Happening]] = {}
-        """The lines that `_events` yield, and when each is due; never if it has been returned."""
-        self._others: list[tuple[float, Happening]] = []
-        """The lines that will not change, and when each is due."""
+        """Whether `_events` has changed since `_timeline_lines` was computed."""
+        self._timeline_lines: dict[Hashable, tuple[float, Happening]] = {}
+        """The timeline's lines by key, each with the time when it is due. That is infinite once it is returned."""
+        self._final_lines: list[tuple[float, Happening]] = []
+        """The other lines, which later events cannot change, each with the time when it is due."""
         self._statuses: dict[NodeId, Status] = {}
         self._is_ready = False
         self._alarms: dict[NodeId, str] = {}
         """What each node has last said about other generations."""
         self._unheard = {*nodes}
+        """The nodes that have sent no event yet."""
         self._started: set[NodeId] = set()
-        """The nodes of which a start has been returned."""
-        self._patient_until_ms = inf
-        """How long to wait for nodes that are still starting."""
+        """The nodes whose first start has been returned as a line."""
+        self._await_nodes_until_ms = inf
+        """Until when to wait for nodes that are still starting."""
         self._held_until_ms = inf
         """Until then all lines wait, so that one line tells of all starts, and comes first."""
 
@@ -77,11 +79,11 @@ class Chronicle:
                 self._events.append(Decoded(event, body))
                 self._is_stale = True
             case HookEvent():
-                self._others.append((now_ms + SETTLE_MS, _output(event, body)))
+                self._final_lines.append((now_ms + SETTLE_MS, _output(event, body)))
             case Status():
                 self._statuses[event.node] = body
-                if not self._look_at_sides(body, event.wall_ms, now_ms) and not self._is_ready:
-                    self._look_whether_ready(event.wall_ms, now_ms)
+                if not self._report_split_brain(body, event.wall_ms, now_ms) and not self._is_ready:
+                    self._report_if_ready(event.wall_ms, now_ms)
 
     def take(self, now_ms: float) -> list[Happening]:
         """Return the lines that are due, oldest first."""
@@ -89,10 +91,10 @@ class Chronicle:
             self._update(now_ms)
         if now_ms < self._held_until_ms:
             return []
-        due = {key: line for key, (due_ms, line) in self._known.items() if due_ms <= now_ms}
-        self._known |= {key: (inf, line) for key, line in due.items()}
-        lines = [line for due_ms, line in self._others if due_ms <= now_ms] + self._folded(due.values())
-        self._others = [each for each in self._others if each[0] > now_ms]
+        due = {key: line for key, (due_ms, line) in self._timeline_lines.items() if due_ms <= now_ms}
+        self._timeline_lines |= {key: (inf, line) for key, line in due.items()}
+        lines = [line for due_ms, line in self._final_lines if due_ms <= now_ms] + self._folded(due.values())
+        self._final_lines = [each for each in self._final_lines if each[0] > now_ms]
         return sorted(lines, key=lambda line: line.at_ms)
 
     def _wait_for_nodes(self, event: Event, now_ms: float) -> None:
@@ -100,12 +102,12 @@ class Chronicle:
         # The supervisor records a start before the node has one to report.
         if event.kind != "process" and event.node in self._unheard:
             if now_ms < self._held_until_ms or self._unheard == {*self._nodes}:
-                self._patient_until_ms = inf
+                self._await_nodes_until_ms = inf
                 self._held_until_ms = inf
             self._unheard.remove(event.node)
-        self._patient_until_ms = min(self._patient_until_ms, now_ms + TOGETHER_MS)
+        self._await_nodes_until_ms = min(self._await_nodes_until_ms, now_ms + TOGETHER_MS)
         self._held_until_ms = min(
-            self._held_until_ms, self._patient_until_ms if self._unheard else now_ms + 2 * SETTLE_MS
+            self._held_until_ms, self._await_nodes_until_ms if self._unheard else now_ms + 2 * SETTLE_MS
         )
 
     def _folded(self, due: Iterable[Happening]) -> list[Happening]:
@@ -120,18 +122,19 @@ class Chronicle:
                 others.append(line)
         return [*fold_starts(starts), *others]
 
-    def _look_at_sides(self, status: Status, wall_ms: int, now_ms: float) -> bool:
+    def _report_split_brain(self, status: Status, wall_ms: int, now_ms: float) -> bool:
         """Add a line if a node newly reports a split brain, or that it stays out; return whether it reports either."""
         sides = split_brain({status.node: status})
         alarm = f"{splitbrain.warning(sides)} See zraft status" if sides else status.stays_out
         if alarm and alarm != self._alarms.get(status.node):
-            self._others.append((now_ms + SETTLE_MS, Happening(wall_ms, status.node, alarm, is_bad=True)))
+            self._final_lines.append((now_ms + SETTLE_MS, Happening(wall_ms, status.node, alarm, is_bad=True)))
         self._alarms[status.node] = alarm
         return bool(alarm)
 
-    def _look_whether_ready(self, wall_ms: int, now_ms: float) -> None:
+    def _report_if_ready(self, wall_ms: int, now_ms: float) -> None:
+        """Add the line that says that the cluster is ready, once a leader is elected and the wait for nodes is over."""
         found = elected(self._statuses, len(self._nodes))
-        if found is not None and (len(found.agreeing) >= len(self._nodes) or now_ms >= self._patient_until_ms):
+        if found is not None and (len(found.agreeing) >= len(self._nodes) or now_ms >= self._await_nodes_until_ms):
             self._is_ready = True
             total = max(len(self._nodes), len(found.agreeing))
             watched_s = (now_ms - self._began_ms) / 1_000
@@ -141,30 +144,31 @@ class Chronicle:
                 text = ready_line_with(found, total, "already running")
             else:
                 text = ready_line(found, total, watched_s)
-            self._others.append((now_ms + 2 * SETTLE_MS, Happening(wall_ms, CLUSTER, text)))
+            self._final_lines.append((now_ms + 2 * SETTLE_MS, Happening(wall_ms, CLUSTER, text)))
 
     def _update(self, now_ms: float) -> None:
+        """Compute the timeline's lines again. A line that was known before keeps its due time."""
         self._is_stale = False
-        before = self._known
-        self._known = {}
+        before = self._timeline_lines
+        self._timeline_lines = {}
         for key, line in self._lines():
-            # An election, or a script that exits at once, makes these needless.
-            may_vanish = line.kind in ("leaderless", "runs")
-            due_ms = before[key][0] if key in before else now_ms + SETTLE_MS + may_vanish * LEADERLESS_MS
-            self._known[key] = due_ms, line
+            # These lines wait longer, because an election, or a job that exits at once, makes them needless.
+            extra_wait_ms = LEADERLESS_MS if line.kind in ("leaderless", "runs") else 0
+            due_ms = before[key][0] if key in before else now_ms + SETTLE_MS + extra_wait_ms
+            self._timeline_lines[key] = due_ms, line
         if len(self._events) > EVENTS_MAX:
-            self._others += [each for each in self._known.values() if each[0] < inf]
+            self._final_lines += [each for each in self._timeline_lines.values() if each[0] < inf]
             del self._events[: -EVENTS_MAX // 2]
-            self._known = {key: (inf, line) for key, line in self._lines()}
+            self._timeline_lines = {key: (inf, line) for key, line in self._lines()}
 
     def _lines(self) -> Iterator[tuple[Hashable, Happening]]:
-        """Yield the lines, each with what stays the same when later events change its time or its words."""
+        """Yield the lines, each with a key that stays the same when later events change its time or its words."""
         for line in happenings(self._events, folds=False):
             yield (line.kind, line.term) if line.term else line, line
 
 
 def _output(event: Event, printed: HookEvent) -> Happening:
-    """Return a line of a script. A late one says why it stands below newer lines."""
+    """Return a line that a hook has printed. A late one says why it stands below newer lines."""
     text = printed.line or ""
     if printed.printed_ms is not None:
         text += f"  (while {event.node} was down)"

@@ -16,7 +16,7 @@ ASK_EVERY_S = 1.0
 
 
 class ClusterFile:
-    """The file of a configuration that is in use."""
+    """Watches the file, or the DNS name, from which a configuration in use was loaded."""
 
     def __init__(self, loaded: Config) -> None:
         self._loaded = loaded
@@ -30,7 +30,7 @@ class ClusterFile:
         """Return whether the file describes another cluster than when it was loaded.
 
         A new name counts only once the nodes have stopped. They keep their name until then, so a monitor that took the
-        new one would fail, and honcho would stop the cluster with it.
+        new one would fail, and a process manager such as honcho would then stop the cluster too.
         """
         if self._lookups is not None:
             self._lookups.read()
@@ -49,6 +49,7 @@ class ClusterFile:
                 self._written = load_again(self._loaded.path)
 
     def _is_running(self) -> bool:
+        """Return whether any node of the loaded cluster answers. Between two queries, assume that one does."""
         if monotonic() < self._ask_at:
             return True
         self._ask_at = monotonic() + ASK_EVERY_S

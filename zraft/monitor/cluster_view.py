@@ -55,7 +55,7 @@ class ClusterView:
         self._nodes.setdefault(node, _NodeView())
 
     def update(self, event: Event, body: object, now_ms: float) -> None:
-        """Process one event, received at `now_ms`. Also one without a body shows that its node is up."""
+        """Process one event, received at `now_ms`. Even an event without a body shows that its node is up."""
         known = self._nodes.get(event.node)
         if known is None or not known.is_current(event.boot_id):
             return
@@ -98,7 +98,10 @@ class ClusterView:
         if known.seen_at is None:
             return Row(name, "down")
         age = max(0.0, now_ms - known.seen_at)
-        state = "stopped" if known.stopped else "up" if age <= DOWN_AFTER_MS else "down"
+        if known.stopped:
+            state = "stopped"
+        else:
+            state = "up" if age <= DOWN_AFTER_MS else "down"
         leads = name == self._leader and known.term == self._leader_term
         obsolete = known.role == Role.LEADER and not leads
         return Row(name, state, known.role if state == "up" and not obsolete else None, age)

@@ -1,4 +1,4 @@
-"""The faults that page and monitor offer for a node, and the writes that show their effect."""
+"""The fault injections that the live page and the monitor offer for a node, and demo writes that show their effect."""
 
 import itertools
 from collections.abc import Sequence
@@ -9,17 +9,19 @@ from zraft.raft.types import NodeId
 
 Verb = Literal["kill", "stop", "start", "pause", "resume", "isolate", "reconnect"]
 WRITE_EVERY_S = 0.3
+"""The interval of the demo writes, which a view sends while its "Keep writing" is on."""
 TTL_S = 60
+"""How long the key of a demo write lives."""
 _numbers = itertools.count(1)
 
 
 class Offer(NamedTuple):
-    """A fault, or its end."""
+    """An action that a view offers: it injects a fault, or ends one."""
 
     verb: Verb
     label: str
     key: str
-    """Its key in the monitor; a fault and its end share one."""
+    """Its key on the monitor's keyboard; a fault and its end share one."""
 
 
 def offers(node: NodeRow, groups: Sequence[Sequence[NodeId]], count: int) -> list[Offer]:
@@ -29,11 +31,13 @@ def offers(node: NodeRow, groups: Sequence[Sequence[NodeId]], count: int) -> lis
     if node.state == "paused":
         return [Offer("kill", "kill", "K"), Offer("resume", "resume", "P")]
     has_cut_links = node.status is not None and bool(node.status.cut_off_from)
-    is_cut = [node.name] in groups or node.name not in max(groups, key=len) if groups else has_cut_links
+    if groups:
+        is_cut = [node.name] in groups or node.name not in max(groups, key=len)  # It is alone, or on a smaller side.
+    else:
+        is_cut = has_cut_links
     link = Offer("reconnect", "reconnect", "C") if is_cut else Offer("isolate", "isolate", "C")
-    return [Offer("kill", "kill", "K"), Offer("stop", "stop", "S"), Offer("pause", "pause", "P"), link][
-        : 3 + (count > 1)
-    ]
+    process_faults = [Offer("kill", "kill", "K"), Offer("stop", "stop", "S"), Offer("pause", "pause", "P")]
+    return [*process_faults, link] if count > 1 else process_faults
 
 
 def next_write() -> tuple[str, str]:

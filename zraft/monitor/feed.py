@@ -96,7 +96,7 @@ class ScreenFeed(Protocol):
         """Deliver log entries as well, from now on."""
 
     def want_logs(self, foci: Sequence[Index]) -> None:
-        """Deliver the ends of the logs for a moment; see `LogFeed.want`."""
+        """Deliver the newest log entries, and those up to each index in `foci`, for a moment; see `LogFeed.want`."""
 
     @property
     def is_outdated(self) -> bool:
@@ -124,7 +124,9 @@ class LiveFeed:
         self.is_outdated = False
         """Whether another cluster has taken the place of this one."""
         self._connected: set[NodeId] = set()
+        """The nodes that were connected at the last check."""
         self._reached: dict[NodeId, NodeId] = {}
+        """For each node at whose address another node answers, that other node."""
         self._has_supervisor: bool | None = None
         """Whether a supervisor listened when last asked; None before."""
         self._probe_at = 0.0
@@ -151,7 +153,11 @@ class LiveFeed:
         """Return the events that have arrived."""
         now_ms, wall_ms = self.now()
         found = [event for news in self._sources.take(ready, now_ms) for event in news.delivery.events]
-        found += [*self._gone(wall_ms), *self._misdirected(wall_ms), *self._supervisor(now_ms, wall_ms)]
+        found += [
+            *self._disconnect_events(wall_ms),
+            *self._misdirected_events(wall_ms),
+            *self._supervisor_events(now_ms, wall_ms),
+        ]
         found += self._logs.take()
         past: list[Event] = []
         if now_ms >= self._look_at:
@@ -181,6 +187,7 @@ class LiveFeed:
         self._logs.want(foci)
 
     def _check_cluster(self) -> None:
+        """Warn once, or raise `ClusterReplaced`, if the nodes that answer belong to another cluster."""
         try:
             self._sources.check_cluster()
         except ClusterReplaced as error:
@@ -190,20 +197,20 @@ class LiveFeed:
                 self._warn(str(error))
             self._has_warned = True
 
-    def _gone(self, wall_ms: int) -> list[Event]:
+    def _disconnect_events(self, wall_ms: int) -> list[Event]:
         """Return an event for each node whose connection has broken."""
         before = self._connected
         self._connected = self._sources.connected
         return [self._own_event(GoneEvent(), wall_ms, node=node) for node in sorted(before - self._connected)]
 
-    def _misdirected(self, wall_ms: int) -> list[Event]:
+    def _misdirected_events(self, wall_ms: int) -> list[Event]:
         """Return an event for each node at whose address another one has begun to answer."""
         before = self._reached
         self._reached = self._sources.misdirected
         news = sorted(self._reached.items() - before.items())
         return [self._own_event(GoneEvent(reached=other), wall_ms, node=node) for node, other in news]
 
-    def _supervisor(self, now_ms: float, wall_ms: int) -> list[Event]:
+    def _supervisor_events(self, now_ms: float, wall_ms: int) -> list[Event]:
         """Return an event if the supervisor has begun or ended: without it, no node is started again."""
         if now_ms < self._probe_at:
             return []
@@ -230,6 +237,7 @@ class LiveFeed:
         )
 
     def _take_past(self) -> list[Event]:
+        """Return the past events that the thread has read so far; raise its exception if it has failed."""
         found: list[Event] = []
         try:
             while True:
@@ -250,6 +258,7 @@ class LiveFeed:
             self._past.put(error)
 
     def _recorded(self, nodes: Iterable[NodeId]) -> Iterator[Event]:
+        """Yield the recorded events of the last `PAST_MS` that the screen can show."""
         since_ms = self.now()[1] - PAST_MS
         endpoints = {name: self._config.node(name).client for name in nodes}
         past = read_past(

@@ -27,7 +27,7 @@ HIDDEN = "(hidden: this key may not read data)"
 
 
 class LogFeed:
-    """Reads the ends of the logs. Each node has a thread, so that a silent one delays no other."""
+    """Polls the newest entries of each node's log. Each node has a thread, so that a silent one delays no other."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -37,7 +37,7 @@ class LogFeed:
         self._events: SimpleQueue[Event] = SimpleQueue()
 
     def want(self, foci: Sequence[Index]) -> None:
-        """Go on reading for a moment: the newest entries, and those up to each of `foci`."""
+        """Keep reading for `WANTED_S`: the newest entries, and a few up to each older index in `foci`."""
         self._foci, self._wanted_until = foci, time.monotonic() + WANTED_S
         for node in self._config.nodes:
             if node.id not in self._threads or not self._threads[node.id].is_alive():
@@ -49,6 +49,7 @@ class LogFeed:
         return [self._events.get() for _ in range(self._events.qsize())]
 
     def _follow(self, node: NodeId) -> None:
+        """Poll one node while its log is wanted, and queue an event for each new answer. Runs in a thread."""
         before = None
         with closing(Kept()) as connections:
             connections.use()
@@ -64,6 +65,7 @@ class LogFeed:
                 time.sleep(REFUSED_S if part and part.refusal else ASK_EVERY_S - time.monotonic() % ASK_EVERY_S)
 
     def _read(self, node: NodeId) -> LogPart | None:
+        """Return the wanted entries of a node; None if it does not answer."""
         if (status := self._ask(node, NEWEST, 0)) is None:
             return None
         self._config = grown(self._config, [status])
@@ -78,6 +80,7 @@ class LogFeed:
         return LogPart(status.last_index, status.term, shown)
 
     def _ask(self, node: NodeId, count: int, until: Index) -> Status | None:
+        """Return a node's status with `count` entries, ending at index `until` (0: at the last one)."""
         reply = ask_nodes(self._config, lambda id: StatusRequest(id, count, until), nodes=[node])[node]
         return None if reply is None else read_status(reply.result)
 

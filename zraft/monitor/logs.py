@@ -1,6 +1,9 @@
 """The logs of all nodes side by side: their newest entries, and older ones where they differ. No I/O.
 
 The page and the monitor both draw a `LogGrid`. `log_feed` asks the nodes, and delivers each answer as an event.
+
+The grid has a row for each node, a column for each index, and a `Box` for each entry. Beside the newest entries, it
+shows a few older indexes of interest, the *foci*: where an entry was or may be replaced, and where a lagging log ends.
 """
 
 from collections import deque
@@ -16,13 +19,16 @@ from zraft.wire.events import Event
 from zraft.wire.requests import EntryView
 from zraft.wording import entry_for_display
 
-NEWEST, AROUND = 24, 2
-"""How many entries are read at the end of a log, and how many up to each older index of interest."""
+NEWEST = 24
+"""How many entries are read at the end of a log."""
+AROUND = 2
+"""How many entries are read at each focus, ending with the focus itself."""
 FOCI_MAX = 4
 """How many older indexes are followed. Each costs a request to every node."""
 MARKED_MS = 10_000
 """For how long a replaced entry is marked, and stays in view."""
 HAPPENED_MAX = 100
+"""How many lines about replaced entries are kept for the timeline."""
 
 
 class Box(NamedTuple):
@@ -30,7 +36,7 @@ class Box(NamedTuple):
 
     entry: EntryView
     replaced: Term = 0
-    """The term of the entry that has just had to give way to this one; 0 if none has."""
+    """The term of the entry that this one has just replaced; 0 if it has replaced none."""
 
     @property
     def short_term(self) -> str:
@@ -60,8 +66,9 @@ class LogGrid(NamedTuple):
 
     rows: Sequence[LogRow] = ()
     foci: Sequence[Index] = ()
-    """The older indexes to show and to ask for, the most telling first."""
+    """The older indexes to show and to ask for, the most important first."""
     refusal: str = ""
+    """Why a node does not show its log; empty if all do."""
 
     @property
     def end(self) -> Index:
@@ -70,25 +77,39 @@ class LogGrid(NamedTuple):
 
     def columns(self, count: int) -> list[Index | None]:
         """Return at most `count` indexes to draw, with None for each gap. At least a third are the newest."""
-        for kept in range(len(self.foci), -1, -1):
-            older = {index for focus in self.foci[:kept] for index in range(max(1, focus - AROUND + 1), focus + 1)}
-            for newest in range(min(count, NEWEST), count // 3, -1):
-                found = _with_gaps(sorted(older.union(range(max(1, self.end - newest + 1), self.end + 1))))
+        # Until the columns fit, show fewer of the newest entries, and then fewer foci.
+        for foci_count in range(len(self.foci), -1, -1):
+            older: set[Index] = set()
+            for focus in self.foci[:foci_count]:
+                older.update(_indexes_up_to(focus, AROUND))
+            for newest_count in range(min(count, NEWEST), count // 3, -1):
+                indexes = older.union(_indexes_up_to(self.end, newest_count))
+                found = _with_gaps(sorted(indexes))
                 if len(found) <= count:
                     return found
         return []
 
     def note(self, row: LogRow) -> str:
-        """Return by how much a node is behind; empty if a moment explains that."""
+        """Return by how much a node is behind; empty if it is healthy, and only lags as replication normally does."""
         behind = self.end - row.last_index
         lags = not row.node.is_up or row.node.mark == "!" or bool(row.node.behind and row.node.behind > NEWEST)
         return f"{behind:,} behind" if lags and behind and row.last_index else ""
 
 
+def _indexes_up_to(last: Index, count: int) -> range:
+    """Return the `count` indexes that end with `last`; fewer at the start of the log."""
+    return range(max(1, last - count + 1), last + 1)
+
+
 def _with_gaps(indexes: Sequence[Index]) -> list[Index | None]:
-    return [
-        each for at, index in enumerate(indexes) for each in (*[None] * (at > 0 and indexes[at - 1] < index - 1), index)
-    ]
+    """Return the sorted `indexes`, with None between any two that are not consecutive."""
+    columns: list[Index | None] = []
+    for position, index in enumerate(indexes):
+        follows_gap = position > 0 and indexes[position - 1] < index - 1
+        if follows_gap:
+            columns.append(None)
+        columns.append(index)
+    return columns
 
 
 class _Log:
@@ -96,8 +117,9 @@ class _Log:
 
     def __init__(self) -> None:
         self.part = LogPart()
-        self.open: dict[Index, Term] = {}
-        """The entries that were not committed when they were last seen, also those that the node has dropped since."""
+        """The node's newest answer."""
+        self.uncommitted: dict[Index, Term] = {}
+        """The term of each entry that was uncommitted when last seen, even if the node has dropped it since."""
         self.replaced: dict[Index, tuple[Term, float]] = {}
         """The term that each replaced entry had, and when that was seen."""
 
@@ -114,15 +136,20 @@ class LogTable:
         log = self._logs.setdefault(event.node, _Log())
         log.part = part
         seen = {entry.index: entry for entry in part.entries}
-        lost = {index: term for index, term in log.open.items() if index in seen and seen[index].term != term}
+        lost = {index: term for index, term in log.uncommitted.items() if index in seen and seen[index].term != term}
         if lost:
-            self.happened.append(Happening(event.wall_ms, event.node, _about(lost, seen), "replaced"))
-        log.replaced = {index: each for index, each in log.replaced.items() if now_ms < each[1] + MARKED_MS}
+            self.happened.append(Happening(event.wall_ms, event.node, _replacement_text(lost, seen), "replaced"))
+        log.replaced = {
+            index: (term, at_ms) for index, (term, at_ms) in log.replaced.items() if now_ms < at_ms + MARKED_MS
+        }
         log.replaced |= {index: (term, now_ms) for index, term in lost.items()}
         # Under load, entries leave the view before they are committed. Only a later leader can replace those.
-        term = self._newest_term
-        doubtful = sorted(item for item in log.open.items() if item[0] not in seen and item[1] < term)[:AROUND]
-        log.open = dict(doubtful) | {entry.index: entry.term for entry in part.entries if not entry.committed}
+        newest_term = self._newest_term
+        replaceable = [
+            (index, term) for index, term in log.uncommitted.items() if index not in seen and term < newest_term
+        ]
+        still_tracked = dict(sorted(replaceable)[:AROUND])
+        log.uncommitted = still_tracked | {entry.index: entry.term for entry in part.entries if not entry.committed}
 
     @property
     def _newest_term(self) -> Term:
@@ -132,19 +159,24 @@ class LogTable:
         """Return the logs of these nodes."""
         logs = [self._logs.get(node.name) or _Log() for node in nodes]
         rows = []
-        marked = []
+        first_replaced = []
         for node, log in zip(nodes, logs, strict=True):
             replaced = {index: term for index, (term, at_ms) in log.replaced.items() if now_ms < at_ms + MARKED_MS}
             boxes = {entry.index: Box(entry, replaced.get(entry.index, 0)) for entry in log.part.entries}
             rows.append(LogRow(node, boxes, log.part.last_index))
-            marked += [min(replaced)] if replaced else []
-        doubtful = [min(log.open) for log in logs if log.open and min(log.open.values()) < self._newest_term]
+            first_replaced += [min(replaced)] if replaced else []
+        first_replaceable = [
+            min(log.uncommitted)
+            for log in logs
+            if log.uncommitted and min(log.uncommitted.values()) < self._newest_term
+        ]
         grid = LogGrid(rows, (), next((log.part.refusal for log in logs if log.part.refusal), ""))
-        ends = [row.last_index for row in rows if grid.note(row)]
-        return grid._replace(foci=[*dict.fromkeys((*doubtful, *marked, *ends))][:FOCI_MAX])
+        lagging_ends = [row.last_index for row in rows if grid.note(row)]
+        return grid._replace(foci=[*dict.fromkeys((*first_replaceable, *first_replaced, *lagging_ends))][:FOCI_MAX])
 
 
-def _about(lost: Mapping[Index, Term], now: Mapping[Index, EntryView]) -> str:
+def _replacement_text(lost: Mapping[Index, Term], now: Mapping[Index, EntryView]) -> str:
+    """Return the timeline's text for replaced entries. `lost` has their old terms, and `now` the new entries."""
     first = min(lost)
     more = f", with {len(lost) - 1} after it" if len(lost) > 1 else ""
     return (

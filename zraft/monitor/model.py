@@ -1,6 +1,9 @@
 """What the screen of ``zraft monitor`` shows, as a function of the events that have arrived.
 
 The same model shows a live cluster, a recording and the events of last night. It has no clock of its own.
+
+Two kinds of input differ. A live cluster publishes each node's status every second, so silence means that a node is
+down. The events that nodes have recorded lack that status, so the model derives it from other events.
 """
 
 from collections import deque
@@ -44,9 +47,9 @@ EVENTS_MAX = 3_000
 ASKING_MS = 1_000
 """How long it may take until the first node answers. Before that, its silence says nothing."""
 NEWS_S = 60.0
-"""How long the verdict names the leader before."""
+"""For how long after an election the cluster's status names the previous leader."""
 _PROCESS_STATES = {"started": "running", "resumed": "running", "ended": "backoff"}
-"""The state of a process after an event of its supervisor, if it is named otherwise."""
+"""The state of a process after each event of its supervisor. After other events, it has the event's name."""
 
 
 class Scene(NamedTuple):
@@ -76,7 +79,7 @@ class Scene(NamedTuple):
     """The newest lines of `rows`; None for the events that nodes have recorded, which lack such lines."""
 
 
-class _Kept:
+class _EventBuffer:
     """The newest events of a kind, each once."""
 
     def __init__(self) -> None:
@@ -102,7 +105,7 @@ class _Kept:
 class MonitorModel:
     """Collects events, and makes scenes of them.
 
-    `only`, unless empty, limits the nodes that are shown; the verdict is always on the whole cluster. With
+    `only`, unless empty, limits the nodes that are shown; the cluster's status always covers all nodes. With
     `counts_silence`, a node that is silent for some seconds counts as down. That is wrong for recorded events, which
     lack the periodic status.
     """
@@ -113,28 +116,28 @@ class MonitorModel:
         self._only = frozenset(only)
         self._counts_silence = counts_silence
         self._statuses: dict[NodeId, Status] = {}
-        self._told_at: dict[NodeId, float] = {}
+        self._status_arrived_at: dict[NodeId, float] = {}
         """When each status arrived."""
-        self._scripts: dict[NodeId, tuple[float, ScriptRun]] = {}
-        """The newest run of the leader script, and since when it has been so, if only recorded events tell that."""
+        self._job_runs: dict[NodeId, tuple[float, ScriptRun]] = {}
+        """For each node, when its job last changed, and the newest run. Only used for recorded events."""
         self._processes: dict[NodeId, ProcessState] = {}
         self._processes_at: dict[NodeId, int] = {}
-        """When the supervisor has recorded that, in milliseconds since 1970."""
+        """When the supervisor recorded each of `_processes`, in milliseconds since 1970."""
         self._gone: dict[NodeId, NodeId] = {}
         """Disconnected nodes, until their next event; each with the node that now has its address, if any."""
-        self._events = _Kept()
-        self._votes = _Kept()
+        self._events = _EventBuffer()
+        self._votes = _EventBuffer()
         self._happened: list[Happening] | None = None
-        """None if it must be computed again."""
+        """The cached timeline; None if it must be computed again."""
         self._leader_before: NodeId | None = None
         self._last_indexes: deque[tuple[float, int]] = deque(maxlen=8)
-        """When the leader has told how long its log is."""
+        """The last index of the leader's log in its recent statuses, each after the time of its arrival."""
         self._leaderless_since: float | None = None
-        """When this was first seen; used if the nodes have told no end of the last leadership."""
+        """Since when scenes have had no leader; used if no event says when the last leadership ended."""
         self._last_led_ms: int | None = None
         """When the last leadership ended, in milliseconds since 1970; None if it has not, as far as is known."""
         self._members: tuple[NodeId, ...] = ()
-        """Empty while they are unknown."""
+        """The members, by the newest membership event; empty while they are unknown."""
         self._members_index = 0
         """The log entry that has made them the members."""
         self._begun_ms: float | None = None
@@ -142,8 +145,9 @@ class MonitorModel:
         self._logs = LogTable()
         self._tails = Tails()
         self._has_supervisor = False
+        """Whether the supervisor is known to run. Unlike `_is_supervised`, it is False while that is unknown."""
         self._is_supervised = True
-        """Whether the supervisor runs, so that it starts nodes again."""
+        """Whether the supervisor is assumed to run, so that it starts nodes again."""
 
     def add_node(self, node: NodeId) -> None:
         """Add a node that has joined."""
@@ -182,6 +186,7 @@ class MonitorModel:
                 self._keep(Decoded(event, body), is_past=is_past)
 
     def _update_process(self, event: Event, change: ProcessEvent) -> None:
+        """Update the state of a node's process from an event of the supervisor."""
         before = self._processes.get(event.node, ProcessState("running"))
         has_started = change.what == "started"
         reason = before.reason if has_started else change.reason or ""
@@ -193,13 +198,14 @@ class MonitorModel:
             self._follow_recorded_process(event.node, change.what, reason)
 
     def _update_node(self, event: Event, body: FeedBody | None, now_ms: float) -> None:
+        """Update the present state of a node from one of its own events."""
         self._gone.pop(event.node, None)
         if event.wall_ms > self._processes_at.get(event.node, event.wall_ms):
             self._processes.pop(event.node, None)  # It was started without the supervisor.
         self._view.update(event, body, now_ms)
         self._update_status(event.node, body, now_ms)
         if not self._counts_silence and isinstance(body, HookEvent) and (run := _script_run(body)) is not None:
-            self._scripts[event.node] = now_ms, run
+            self._job_runs[event.node] = now_ms, run
 
     def _keep(self, each: Decoded, *, is_past: bool) -> None:
         """Keep an event for the lists that show it."""
@@ -276,11 +282,11 @@ class MonitorModel:
         )
 
     def _follow_recorded_process(self, node: NodeId, what: str, reason: str) -> None:
-        """Note what else follows from a recorded process: what a node said before its end no longer holds."""
+        """Handle a recorded event of the supervisor: after a start or an exit, the node's old status is void."""
         self._is_supervised = reason != LOST
         if what not in ("paused", "resumed"):
             self._statuses.pop(node, None)
-            self._scripts.pop(node, None)
+            self._job_runs.pop(node, None)
 
     # -- what the nodes say --------------------------------------------------------------------------------------------
 
@@ -291,14 +297,14 @@ class MonitorModel:
             case Status():
                 known = body
             case RoleEvent():
-                age_s = (now_ms - self._told_at.get(node, now_ms)) / 1_000
+                age_s = (now_ms - self._status_arrived_at.get(node, now_ms)) / 1_000
                 known = _with_role(known or _unknown(node), body, age_s)
             case FaultEvent() if known is not None:
                 known = msgspec.structs.replace(known, cut_off_from=sorted({*body.lost_to, *body.deaf_to}))
             case _:
                 return
         self._statuses[node] = known
-        self._told_at[node] = now_ms
+        self._status_arrived_at[node] = now_ms
         if known.role == Role.LEADER:
             self._last_indexes.append((now_ms, known.last_index))
 
@@ -310,10 +316,10 @@ class MonitorModel:
         if status is None or is_silent or (process is not None and process.state != "running"):
             return None
         role = row.role if self._counts_silence and not self._has_generations else status.role
-        age_s = (now_ms - self._told_at[name]) / 1_000
+        age_s = (now_ms - self._status_arrived_at[name]) / 1_000
         script = status.script
-        if name in self._scripts:
-            since_ms, run = self._scripts[name]
+        if name in self._job_runs:
+            since_ms, run = self._job_runs[name]
             script = msgspec.structs.replace(run, ago_ms=int(now_ms - since_ms))
         return msgspec.structs.replace(
             status, role=role, role_s=status.role_s + age_s, uptime_s=status.uptime_s + age_s, script=script
@@ -325,19 +331,20 @@ class MonitorModel:
         return len({each.generation for each in self._statuses.values() if each.last_index}) > 1
 
     def _judge(self, statuses: Mapping[NodeId, Status | None], now_ms: float, wall_ms: int) -> Verdict:
-        leads = [status for status in statuses.values() if status is not None and status.role == Role.LEADER]
-        is_news = bool(leads) and leads[0].role_s < NEWS_S and self._leader_before != leads[0].node
+        """Return the status of the whole cluster, and track since when it has had no leader."""
+        leaders = [status for status in statuses.values() if status is not None and status.role == Role.LEADER]
+        has_new_leader = bool(leaders) and leaders[0].role_s < NEWS_S and self._leader_before != leaders[0].node
         since = self._leaderless_since
         lasted_s = None if since is None else (now_ms - since) / 1_000
         if self._last_led_ms is not None:
             lasted_s = max(0.0, (wall_ms - self._last_led_ms) / 1_000)
-        before = self._leader_before if is_news else None
-        if not self._told_at and self._counts_silence and self._begun_ms is None:
+        previous_leader = self._leader_before if has_new_leader else None
+        if not self._status_arrived_at and self._counts_silence and self._begun_ms is None:
             self._begun_ms = now_ms
-        if not self._told_at and self._begun_ms is not None and now_ms - self._begun_ms < ASKING_MS:
+        if not self._status_arrived_at and self._begun_ms is not None and now_ms - self._begun_ms < ASKING_MS:
             return Verdict(Level.NO_LEADER, "Asking the nodes ...")
         verdict = judge(
-            statuses, self._known_processes, members=self._known_members, before=before, leaderless_s=lasted_s
+            statuses, self._known_processes, members=self._known_members, before=previous_leader, leaderless_s=lasted_s
         )
         if verdict.level is not Level.NO_LEADER:
             self._leaderless_since = None
@@ -348,7 +355,7 @@ class MonitorModel:
     def _behind(self, name: NodeId) -> int | None:
         """Return how many entries a node lacked for certain when it told the length of its log."""
         status = self._statuses.get(name)
-        told_at = self._told_at.get(name, 0.0)
+        told_at = self._status_arrived_at.get(name, 0.0)
         earlier = [index for at_ms, index in self._last_indexes if at_ms <= told_at]
         if status is None or not earlier or self._has_generations:
             return None
@@ -361,7 +368,7 @@ def _unknown(name: NodeId) -> Status:
 
 
 def _with_role(status: Status, change: RoleEvent, age_s: float) -> Status:
-    """Return a status that is so old with the role that an event tells."""
+    """Return a status that is `age_s` old, updated with the role of an event."""
     return msgspec.structs.replace(
         status,
         role=change.role,
@@ -373,7 +380,7 @@ def _with_role(status: Status, change: RoleEvent, age_s: float) -> Status:
 
 
 def _script_run(run: HookEvent) -> ScriptRun | None:
-    """Return what an event says of the leader script; None if it says nothing of it."""
+    """Return what an event says of the job; None if it says nothing of it."""
     if run.event != "leader":
         return None
     if run.state == HookState.STARTED:

@@ -1,4 +1,8 @@
-"""What the screen of ``zraft monitor`` says about one node."""
+"""What the screen of ``zraft monitor`` says about one node.
+
+A row has a *mark* (one character), a *state* (one word) and an explanation, `about`. Several functions here return
+these as a tuple.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
@@ -20,7 +24,7 @@ from zraft.wire.voter_count import OTHER_GENERATION, STAYS_OUT, VoterCount
 from zraft.wording import for_display
 
 _FAILED_FOR_MS = 300_000
-"""How long a failure of the leader script is shown beside a node that no longer leads."""
+"""How long a failure of the job is shown beside a node that no longer leads."""
 _INJECTED = "fault: "
 """Begins the warning of a node about a link that fault injection has cut."""
 CAUSE_WORDS = {
@@ -112,15 +116,20 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
     else:
         mark, state, about = _among_sides(status, cluster) or _up(status, cluster)
         mark, about = _with_fitness(name, mark, about, cluster)
-        here = " ".join(each.address for each in status.floating_ips or () if each.is_here)
-        about = "; ".join(filter(None, (here and f"has {here}", about)))
+        floating_ips = " ".join(each.address for each in status.floating_ips or () if each.is_here)
+        about = "; ".join(filter(None, (floating_ips and f"has {floating_ips}", about)))
     behind = None if state == "LEADER" else seen.behind
     hosts = hosts_of([seen.status, *cluster.statuses.values()])
     about = with_hosts(about, hosts)
     host = hosts.get(name, "")
-    own = conditions_of(cluster.statuses.values()).get(name)
+    condition = conditions_of(cluster.statuses.values()).get(name)
     is_unfit = troubles_of(cluster.statuses.values()).get(name)
-    fitness = "" if own is None else "drained" if own.is_drained else "unfit" if is_unfit else ""
+    if condition is None:
+        fitness = ""
+    elif condition.is_drained:
+        fitness = "drained"
+    else:
+        fitness = "unfit" if is_unfit else ""
     known = status or seen.status
     return NodeRow(name, mark, state, behind, seen.age_s, known, about, host, status is not None, fitness)
 
@@ -165,11 +174,11 @@ def _among_sides(status: Status, cluster: Cluster) -> tuple[str, str, str] | Non
 def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
     """Return mark, state and explanation of a node that answers."""
     group = next((group for group in cluster.groups if status.node in group), ())
-    leads = [node for node, each in cluster.statuses.items() if each is not None and each.role == Role.LEADER]
+    leaders = [node for node, each in cluster.statuses.items() if each is not None and each.role == Role.LEADER]
     voters = cluster.voter_count.voters
     if cluster.members and status.node not in cluster.members and status.last_index > 0:
         return " ", "removed", "no longer a member; it can be stopped"
-    if group and (not voters.has_majority(group) or (leads and leads[0] not in group)):
+    if group and (not voters.has_majority(group) or (leaders and leaders[0] not in group)):
         others = " ".join(node for node in group if node != status.node)
         reached = f"only {others}" if others else "no other node"
         return "!", "ISOLATED", f"not serving; reaches {reached}"
@@ -181,8 +190,8 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
         return "!" if is_bad else "*", "LEADER", about
     if status.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
         up = [node for node in group or cluster.voter_count.answering if node in cluster.voter_count.answering]
-        can = "" if voters.has_majority(up) else f", can get {len(up)}"
-        return "?", role_word(status.role), f"needs {voters.majority} votes{can}"
+        obtainable = "" if voters.has_majority(up) else f", can get {len(up)}"
+        return "?", role_word(status.role), f"needs {voters.majority} votes{obtainable}"
     why = for_display(str(cluster.voter_count.stalled.get(status.node, "")))
     return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status, cluster)
 
@@ -203,11 +212,12 @@ def _leader(status: Status, cluster: Cluster) -> tuple[bool, str]:  # noqa: PLR0
         return False, _about(status, cluster)
     if job.phase is Phase.STARTING:
         return False, "job is starting"
-    said = {RunState.RUNS: "job is running", RunState.DONE: "leader hook succeeded"}
-    return False, said.get(job.run.state, f"job ended: {for_display(job.run.told.ending)}")
+    texts = {RunState.RUNS: "job is running", RunState.DONE: "leader hook succeeded"}
+    return False, texts.get(job.run.state, f"job ended: {for_display(job.run.told.ending)}")
 
 
 def _fault_text(job: JobState, own: Run | None) -> str:
+    """Return the fault of the job for the leader's row. `own` is the job's last run on the leader."""
     if job.fault is None:
         return "hooks are paused"
     if job.cause is Cause.RUN_FAILED and own is not None and own.node in job.fault.others:
@@ -221,6 +231,7 @@ def _fault_text(job: JobState, own: Run | None) -> str:
 
 
 def _about(status: Status, cluster: Cluster) -> str:
+    """Return the explanation for a node in no special state: its job's recent end, its role, or its first warning."""
     run = run_of(status)
     if run is not None and run.told.finishing is not None:
         return f"finishing: {progress_text(run.told.finishing)}"

@@ -1,4 +1,4 @@
-"""The newest lines of the user's scripts and of the nodes' log, from all nodes, in the order of time."""
+"""The newest output lines of the user's hooks, and the newest log lines, from all nodes in the order of time."""
 
 from bisect import insort
 from typing import NamedTuple
@@ -12,7 +12,7 @@ from zraft.wire.event_types import (
 from zraft.wire.requests import Status
 
 LINES_MAX = 500
-"""How many lines of scripts are kept, and how many of the log."""
+"""How many lines of output are kept, and how many of the log."""
 
 
 class Lines(NamedTuple):
@@ -21,7 +21,7 @@ class Lines(NamedTuple):
     output: tuple[Decoded, ...] = ()
     log: tuple[Decoded, ...] = ()
     has_scripts: bool = False
-    """Whether a node is known to have a script of the user."""
+    """Whether a node is known to have a job or a hook of the user."""
 
 
 class Tails:
@@ -31,7 +31,7 @@ class Tails:
         self._output: list[Decoded] = []
         self._log: list[Decoded] = []
         self._is_of_user: dict[tuple[NodeId, str], bool] = {}
-        """For each script of each node, whether it was the user's when the node last told of it."""
+        """For each node and hook, whether that is the user's and not the bundled one, by the node's last event."""
 
     def add(self, each: Decoded) -> None:
         """Take in an event of any kind."""
@@ -48,7 +48,7 @@ class Tails:
         return Lines(tuple(self._output), tuple(self._log), any(self._is_of_user.values()))
 
     def _add_hook(self, each: Decoded, run: HookEvent) -> None:
-        if not run.by_guard:  # An earlier process may have had other scripts.
+        if not run.by_guard:  # An earlier process may have had other hooks.
             self._is_of_user[each.event.node, run.event] = not run.is_bundled
         if run.printed_ms is not None:  # The node logs a late line too, but publishes no `log` event for it.
             _keep(self._log, each)

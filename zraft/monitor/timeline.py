@@ -2,6 +2,8 @@
 
 An election makes thirty events on five nodes, and is one line here: who leads, with how many votes, and what became of
 the leader before. Lines that would repeat themselves are folded into one.
+
+Each function ``_of_X`` makes the lines about one subject. The functions under "folding" merge repeated lines.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -51,11 +53,11 @@ LEADERLESS_MS = 1_000
 TOGETHER_MS = 5_000
 """Nodes that start within this time are one line."""
 QUICK_MS = 1_000
-"""A script that ends within this time gets no line for its start."""
+"""A job that ends within this time gets no line for its start."""
 RESTART_MS = 60_000
 """A node that starts within this time after a clean stop was restarted, unless it was told to stop."""
 FAILURES_MIN = 3
-"""So many failures of the leader script in a row are folded."""
+"""How many failures of the job, or crashes of a node, must follow each other to be folded."""
 
 
 class Happening(NamedTuple):
@@ -119,6 +121,7 @@ def _with_bodies(events: Iterable[Event | Decoded]) -> Iterator[Decoded]:
 
 
 def _of_leaders(periods: Sequence[LeaderPeriod], events: Iterable[Decoded]) -> Iterator[Happening]:
+    """Yield a line for each election, and for each noticeable time without a leader."""
     votes = {
         body.term: vote_count(body.votes_for, body.expected)
         for _, body in events
@@ -147,11 +150,11 @@ def _no_leader(after: LeaderPeriod) -> Happening:
     return Happening(after.to_ms, CLUSTER, "no leader", "leaderless", True, after.term)
 
 
-# -- scripts -----------------------------------------------------------------------------------------------------------
+# -- the job and the hooks ---------------------------------------------------------------------------------------------
 
 
 def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
-    """Yield the ends of users' leader scripts, the starts of those that run for longer, and the failures of others."""
+    """Yield the job's ends, its starts unless it exits at once, the power-offs, and the failures of other hooks."""
     running: dict[tuple[NodeId, str, int], Happening] = {}
     for event, run in events:
         if not isinstance(run, HookEvent) or run.event not in ("leader", "follower", "stop", "power_off"):
@@ -195,6 +198,7 @@ def _power_off_text(run: HookEvent) -> str:
 
 
 def _of_stop(event: Event, change: JobEvent) -> Happening:
+    """Return the line for a command that has stopped, started or restarted the job."""
     if change.what != JobChange.STOPPED:
         return Happening(event.wall_ms, CLUSTER, f"job {change.what} by command")
     reason = f": {change.reason}" if change.reason else ""
@@ -202,7 +206,7 @@ def _of_stop(event: Event, change: JobEvent) -> Happening:
 
 
 def _script_end(run: HookEvent) -> str | None:
-    """Return how a script ended; None if it was ended because the node no longer leads."""
+    """Return how the job or a hook ended; None if it was ended because the node no longer leads."""
     end = ScriptExit.of_event(run)
     if end is not None and end.result is not Result.FAILED and (run.planned_stop or run.cut_short):
         return _planned_end(run)
@@ -220,6 +224,7 @@ def _script_end(run: HookEvent) -> str | None:
 
 
 def _planned_end(run: HookEvent) -> str:
+    """Return how the job ended in a planned stop."""
     if remark := end_remark(cut_short=run.cut_short, grace_expired=run.grace_expired):
         return f"job ended: {remark}"
     return f"job finished before {cause_text(run.planned_stop)}{', which was called off' if run.called_off else ''}"
@@ -240,7 +245,7 @@ def _of_links(events: Iterable[Decoded]) -> Iterator[Happening]:
                 continue
             case FaultEvent():  # A link that is cut in one direction is as useless as one that is cut in both.
                 lost[event.node] = frozenset((*body.lost_to, *body.deaf_to))
-            case StartedEvent() if lost.get(event.node):  # A start heals.
+            case StartedEvent() if lost.get(event.node):  # A restart ends the injected fault.
                 lost[event.node] = frozenset()
             case _:
                 continue
@@ -254,6 +259,7 @@ def _of_links(events: Iterable[Decoded]) -> Iterator[Happening]:
 
 
 def _cut_text(lost: Mapping[NodeId, frozenset[NodeId]]) -> str:
+    """Return the state of the network, given the nodes from which each node is cut off."""
     if not any(lost.values()):
         return "network healed"
     groups = groups_of(lost)
@@ -271,13 +277,13 @@ def _of_members(events: Iterable[Decoded]) -> Iterator[Happening]:
         if not isinstance(body, MembershipEvent) or body.index <= newest or body.outgoing:
             continue
         newest = body.index
-        now = body.voters
-        if voters and set(now) != set(voters):
-            changes = [f"{node} joined" for node in now if node not in voters]
-            changes += [f"{node} was removed" for node in voters if node not in now]
-            count = "1 voter" if len(now) == 1 else f"{len(now)} voters"
+        new_voters = body.voters
+        if voters and set(new_voters) != set(voters):
+            changes = [f"{node} joined" for node in new_voters if node not in voters]
+            changes += [f"{node} was removed" for node in voters if node not in new_voters]
+            count = "1 voter" if len(new_voters) == 1 else f"{len(new_voters)} voters"
             yield Happening(event.wall_ms, CLUSTER, f"{', '.join(changes)} (now {count})")
-        voters = now
+        voters = new_voters
 
 
 # -- nodes -------------------------------------------------------------------------------------------------------------
@@ -312,22 +318,22 @@ def _split_restarts(events: Sequence[Decoded], *, looks_ahead: bool) -> tuple[li
     restarts: list[list[Decoded]] = []
     for each in events:
         event, body = each
-        stop = stops.get(event.node)
+        steps_so_far = stops.get(event.node)
         match body:
-            case StartedEvent() if stop:
+            case StartedEvent() if steps_so_far:
                 del stops[event.node]
-                is_stop_order = any(map(_is_stop_order, stop))
-                if event.wall_ms - stop[0].event.wall_ms < (TOGETHER_MS if is_stop_order else RESTART_MS):
-                    restarts.append([*stop, each])
+                is_stop_order = any(map(_is_stop_order, steps_so_far))
+                if event.wall_ms - steps_so_far[0].event.wall_ms < (TOGETHER_MS if is_stop_order else RESTART_MS):
+                    restarts.append([*steps_so_far, each])
             case ProcessEvent(what="started"):
                 continue
             case ProcessEvent(planned=True):
                 stops.setdefault(event.node, []).append(each)
             case StoppingEvent(planned=True) if looks_ahead:
                 stops.setdefault(event.node, []).append(each)
-            case ProcessEvent(what="stopped") if stop:
-                stop.append(each)
-            case ProcessEvent() if stop:  # The node has failed on its way.
+            case ProcessEvent(what="stopped") if steps_so_far:
+                steps_so_far.append(each)
+            case ProcessEvent() if steps_so_far:  # The node has failed on its way.
                 restarts.append(stops.pop(event.node))
     restarts += stops.values()
     restarts = [steps for steps in restarts if any(map(_shows_restart, steps))]
@@ -382,6 +388,7 @@ def fold_starts(starts: Iterable[Happening]) -> Iterator[Happening]:
 
 
 def _of_process(event: Event, what: str, reason: str) -> Happening | None:
+    """Return the line for an event of the supervisor; None if it needs none."""
     texts = {
         "ended": f"DOWN: {brief(reason)}",
         "stopped": reason,
@@ -397,7 +404,7 @@ def _of_process(event: Event, what: str, reason: str) -> Happening | None:
 
 
 def _fold(lines: Sequence[Happening]) -> list[Happening]:
-    """Merge repeated lines: a leader script that fails on one node after another, and a node in a crash loop."""
+    """Merge repeated lines: a job that fails on one node after another, and a node in a crash loop."""
     folded: list[Happening] = []
     for (kind, _), group in groupby(lines, key=_what_repeats):
         together = list(group)
@@ -428,7 +435,7 @@ def _crashes(lines: Sequence[Happening]) -> list[Happening]:
 
 
 def _failures(lines: Sequence[Happening]) -> list[Happening]:
-    """Keep the first failure of the leader script, and fold the others."""
+    """Keep the first failure of the job, and fold the others."""
     first = next(place for place, line in enumerate(lines) if line.kind == "failed")
     rest = lines[first + 1 :]
     failures = [line for line in rest if line.kind == "failed"]
