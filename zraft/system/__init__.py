@@ -28,5 +28,12 @@ module          what                                  without the calls of Linux
 `ports`         listen, find who listens on a port    a port in use names no cluster
 `traffic`       the bytes in flight on a connection   unknown; a slow network counts as a silent node
 `neighbours`    ask for an IP address, announce it    none: a floating IP is refused
+`procfs`        what ``/proc`` says of processes      unknown
+`identity`      prove that a process has ended        no proof
+`run_queue`     the time spent waiting for a CPU      always 0
+`libc`          C functions that Python lacks         a missing function fails like any other call
+`journal`       log lines for systemd's journal       never used
+`threads`       inspect the stacks of threads         the same
+`ownthreads`    tell zraft's threads from others      the same
 ==============  ====================================  ==========================================================
 """

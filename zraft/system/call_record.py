@@ -1,6 +1,7 @@
-"""Memory in which a node tells its supervisor or guard that it is in a method of a user's machine, and so not hung.
+"""Shared memory in which a node tells its supervisor or guard that it is in a long call, and so is not hung.
 
-A message could not tell that: the method may hold the interpreter, so that no thread of the node runs.
+The call is a method of a user's state machine. A message could not report it: the method may hold the GIL, so that no
+other thread of the node runs.
 """
 
 import os
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
     import mmap
 
 VARIABLE = "_ZRAFT_CALL_RECORD"
-"""Has the number of the inherited descriptor. It is no option, so its name is not like theirs."""
+"""The environment variable with the inherited descriptor. The underscore sets it apart from zraft's options."""
 _RECORD = Struct("ddd64s")
 
 
@@ -24,7 +25,7 @@ class CallState(NamedTuple):
     began_ms: float = 0.0
     """When the present call began."""
     until_ms: float = 0.0
-    """Until when it may run; 0 if there is none."""
+    """Until when the present call may run; 0 if no call is running."""
     ended_ms: float = 0.0
     """When the last long call ended."""
     machine: str = ""
@@ -68,4 +69,4 @@ def mapped(fd: int | None) -> "mmap.mmap":
 
 
 write = _RECORD.pack_into
-"""Takes the record, 0, and the fields of `CallState`, the last one as bytes."""
+"""Writes a record. Its arguments are the memory, the offset 0, and the fields of `CallState`, the last as bytes."""

@@ -10,6 +10,7 @@ _STARTTIME = 19
 
 
 def _choose() -> int:
+    """Return the id of the clock that counts a suspend on this system."""
     clock: int = getattr(time, "CLOCK_BOOTTIME", _BOOTTIME)
     try:
         time.clock_gettime_ns(clock)
@@ -21,7 +22,7 @@ def _choose() -> int:
 
 CLOCK = _choose()
 _MONOTONIC: int = getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC)
-"""The clock of `time.monotonic`; only macOS has the first name."""
+"""The clock of `time.monotonic`: CLOCK_UPTIME_RAW on macOS, and CLOCK_MONOTONIC elsewhere."""
 
 
 def monotonic() -> float:
@@ -40,5 +41,5 @@ def process_start_ms() -> float:
         with open("/proc/self/stat", "rb") as file:
             fields = file.read().rpartition(b")")[2].split()
     except OSError:
-        return boot_ms() - time.process_time() * 1_000  # A process that starts hardly waits.
+        return boot_ms() - time.process_time() * 1_000  # A starting process hardly waits, so CPU time is close.
     return int(fields[_STARTTIME]) * 1_000 / os.sysconf("SC_CLK_TCK")

@@ -44,7 +44,7 @@ class Bell:
             os.writev(self._writing, [b"."])
 
     def clear(self) -> None:
-        """Take all rings so far."""
+        """Consume all rings so far, so that the descriptor is no longer readable."""
         with suppress(BlockingIOError):
             while os.readv(self._reading, [bytearray(_READ_BYTES)]) == _READ_BYTES:
                 continue

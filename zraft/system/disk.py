@@ -45,7 +45,7 @@ def sync(descriptor: int) -> None:
 
 
 def sync_data(descriptor: int) -> None:
-    """Do that for the data and the size of a file; its times need not be durable."""
+    """Return once the data and the size of a file would survive a power failure; its timestamps need not."""
     _sync(descriptor, getattr(os, "fdatasync", os.fsync))
 
 

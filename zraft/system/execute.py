@@ -9,8 +9,10 @@ from contextlib import suppress
 from zraft.system import procfs
 from zraft.system.descriptors import open_descriptors
 
-NOT_FOUND, NOT_RUNNABLE = 127, 126
-"""Exit codes for a program that could not be started, as in a shell."""
+NOT_FOUND = 127
+"""The exit code for a program that does not exist, as in a shell."""
+NOT_RUNNABLE = 126
+"""The exit code for a program that exists but cannot be started, as in a shell."""
 SHELL = "/bin/sh"
 _MISSING = (errno.ENOENT, errno.ENOTDIR)
 
@@ -19,9 +21,9 @@ def inherited_environment() -> dict[bytes, bytes]:
     """Return the environment without the LC_CTYPE that Python sets in the C locale (PEP 538), if the system tells."""
     variables = dict(os.environb)
     with suppress(*procfs.UNREADABLE), open("/proc/self/environ", "rb") as file:
-        first = [each for each in file.read().split(b"\0") if each.startswith(b"LC_CTYPE=")]
-        if first:
-            variables[b"LC_CTYPE"] = first[0].partition(b"=")[2]
+        original = [each for each in file.read().split(b"\0") if each.startswith(b"LC_CTYPE=")]
+        if original:
+            variables[b"LC_CTYPE"] = original[0].partition(b"=")[2]
         else:
             variables.pop(b"LC_CTYPE", None)
     return variables
@@ -57,7 +59,8 @@ def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> tuple[
     program, *arguments = command
     search = os.fsdecode(environment.get(b"PATH", os.defpath)).split(os.pathsep)
     code = errno.ENOENT
-    for path in [program] if "/" in program else [os.path.join(each or ".", program) for each in search if program]:
+    paths = [program] if "/" in program else [os.path.join(each or ".", program) for each in search if program]
+    for path in paths:
         failure = _execute(path, command, environment)
         if failure == errno.ENOEXEC:
             failure = _execute(SHELL, [SHELL, path, *arguments], environment)
@@ -67,6 +70,7 @@ def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> tuple[
 
 
 def _execute(path: str, command: Sequence[str], environment: Mapping[bytes, bytes]) -> int:
+    """Replace this process by the program at `path`; return the error number if that fails."""
     try:
         os.execve(path, [*command], environment)  # noqa: S606 - the user's own command
     except OSError as error:

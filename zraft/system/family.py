@@ -15,12 +15,12 @@ from io import FileIO
 from zraft.system import libc, procfs
 
 LOOK_EVERY_MS = 25.0
-"""How often to look whether a process group is empty. POSIX has no notification for that."""
+"""How often to check whether a process group is empty. POSIX has no notification for that."""
 _PR_SET_CHILD_SUBREAPER = 36
 _SEARCH_AGAIN_S = 0.01
 
 _own_children: FileIO | None = None
-"""The kernel's list of the children of this process, opened while files can be."""
+"""The kernel's list of this process's children. It is opened early, since descriptors may run short later."""
 _followed: set[int] | None = None
 """Children and process groups; None unless `become_subreaper` has failed."""
 
@@ -79,7 +79,7 @@ def living_groups() -> list[int]:
 
 
 def own_descendants() -> list[int]:
-    """Return the descendants of this process. This never fails, since scripts must be ended in any case.
+    """Return the descendants of this process. This never fails, since hooks must be ended in any case.
 
     While no file can be opened, only children are found. That is enough: once they are killed, their children take
     their place. If not even that works, it waits until it does.

@@ -12,8 +12,9 @@ from zraft.system.clock import monotonic
 
 _SIGNALS = [int(number) for number in signal.valid_signals()]
 HEARS_WITHIN_S = 0.5
-"""How late the main thread notices a signal that has not ended its sleep."""
+"""The longest delay until the main thread handles a signal that has not woken it."""
 _forks: list[None] = []
+"""Gets one item in the child of each fork, so its length is the number of forks that led to this process."""
 os.register_at_fork(after_in_child=lambda: _forks.append(None))
 
 
@@ -26,9 +27,9 @@ def this_process() -> int:
 
 
 def halt_unless(process: int) -> None:
-    """Never return in another process than that one.
+    """Block for ever unless `this_process` still returns `process`.
 
-    Other than a thread, a greenlet lives on after a fork. It must neither touch what belongs to the parent, nor end:
+    Unlike a thread, a greenlet lives on after a fork. It must neither touch what belongs to the parent, nor end:
     `threading` has forgotten it, and would print an error.
     """
     while this_process() != process:

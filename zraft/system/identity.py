@@ -9,8 +9,10 @@ import msgspec
 
 from zraft.system import procfs
 
-_STATE, _THREADS, _STARTED = 0, 17, 19
-"""Fields of proc_pid_stat(5), counted from the end of the command's name."""
+# The positions of fields in proc_pid_stat(5), counted from the end of the command's name.
+_STATE = 0
+_THREADS = 17
+_STARTED = 19
 
 
 class Identity(msgspec.Struct, frozen=True, array_like=True):

@@ -12,7 +12,8 @@ _DEBUG = 7
 def is_journal(descriptor: int) -> bool:
     """Return whether a descriptor leads to the journal.
 
-    A child inherits the variable, also if its output goes elsewhere.
+    systemd names the journal's stream in JOURNAL_STREAM. That the variable is set proves nothing, since a child
+    inherits it even if its output goes elsewhere.
     """
     try:
         found = os.fstat(descriptor)

@@ -1,7 +1,8 @@
 """Keeps a run in its release, by resolving links such as ``current`` just before the run starts.
 
-A working directory stays where it is when a link is switched, but a path in a variable does not. Python, for one, finds
-its packages through the entry of PATH in which it was found.
+A *release* is a directory with one deployed version of a project, to which such a symbolic link points. A working
+directory stays where it is when a link is switched, but a path in a variable does not. Python, for one, finds its
+packages through the entry of PATH in which it was found.
 
 A cleanup belongs to the release of the run that it undoes. So that run takes a *snapshot* of the links at its start,
 and the cleanup follows the snapshot. It is ASCII text, since it travels in variables and events, and a path need not be
@@ -14,11 +15,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 PROJECT_PATH = "_ZRAFT_PROJECT_PATH"
-"""The variable in which a node names further entries of PATH that are the project's. The script does not get it."""
+"""The variable in which a node names further entries of PATH that are the project's. The hook does not get it."""
 SNAPSHOT = "_ZRAFT_LINKS"
 """The variable with the snapshot that a run follows."""
 TAKE_SNAPSHOT = "_ZRAFT_LINKS_OF"
-"""The variable in which a node asks for a snapshot, of a JSON list of directories. The script does not get it."""
+"""The variable in which a node asks for a snapshot, of a JSON list of directories. The hook does not get it."""
 _MERGED_INTO_USR = ("/bin", "/sbin")
 
 
@@ -33,7 +34,7 @@ class Start(NamedTuple):
 def pinned(cwd: str, argv: Sequence[str], env: Mapping[str, str], snapshot: str = "") -> Start:
     """Return a start without the links in its directory, and in the project's entries of PATH. This may block.
 
-    The working directory decides which links are resolved, so all scripts with the same directory see the same paths.
+    The working directory decides which links are resolved, so all hooks with the same directory see the same paths.
     A `snapshot` only says where those links pointed.
     """
     links = _Links(snapshot)
@@ -123,7 +124,7 @@ def is_below(path: str, directories: Sequence[str]) -> bool:
 
 
 class _Links:
-    """Reads each link only once. Two calls of `os.path.realpath` could find two releases."""
+    """Resolves paths, and reads each link only once. Two calls of `os.path.realpath` could find two releases."""
 
     def __init__(self, snapshot: str = "") -> None:
         self._earlier = _targets(snapshot)
@@ -146,6 +147,7 @@ class _Links:
         return real
 
     def _follow(self, path: str) -> str:
+        """Return where one path leads: by the snapshot if that has it, and otherwise by the file system."""
         if path in self._earlier:
             self._real[path] = self._earlier[path]
         elif path not in self._real:

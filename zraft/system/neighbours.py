@@ -10,8 +10,10 @@ from ipaddress import IPv4Address, IPv6Address
 from typing import Protocol
 
 Ip = IPv4Address | IPv6Address
-PROBES, PROBE_WAIT_S = 3, 0.03
-"""How often to ask for an address, and how long to wait each time. The kernel of its host answers at once."""
+PROBES = 3
+"""How often to ask for an address."""
+PROBE_WAIT_S = 0.03
+"""How long to wait for an answer each time. The kernel of the address holder answers at once."""
 _AF_PACKET = 17
 """The address family of packet(7), which only Linux has."""
 _ARP = 0x0806
@@ -90,7 +92,10 @@ def in_use(places: Mapping[Ip, Interface], own_macs: Container[bytes]) -> list[I
 
 
 def _groups(places: Mapping[Ip, Interface]) -> Iterable[tuple[Callable[[Interface], _Discovery], Interface, list[Ip]]]:
-    """Return the addresses that can share a socket, since closing one takes milliseconds."""
+    """Group the addresses by IP version and interface, as the class of their socket, interface and addresses.
+
+    Each group shares one socket, since closing one takes milliseconds.
+    """
     groups: dict[tuple[int, str], tuple[Callable[[Interface], _Discovery], Interface, list[Ip]]] = {}
     for address, interface in places.items():
         if interface.mac:
@@ -100,6 +105,8 @@ def _groups(places: Mapping[Ip, Interface]) -> Iterable[tuple[Callable[[Interfac
 
 
 class _Arp:
+    """The `_Discovery` for IPv4."""
+
     def __init__(self, interface: Interface) -> None:
         self._interface = interface
         self.link = socket.socket(_AF_PACKET, socket.SOCK_DGRAM)
@@ -120,6 +127,8 @@ class _Arp:
 
 
 class _NeighbourDiscovery:
+    """The `_Discovery` for IPv6."""
+
     def __init__(self, interface: Interface) -> None:
         self._interface = interface
         self.link = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)

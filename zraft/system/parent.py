@@ -8,6 +8,7 @@ import time
 from zraft.system import libc
 
 LOOK_EVERY_S = 0.1
+"""How often a thread checks whether the parent has ended."""
 _PR_SET_PDEATHSIG = 1
 
 
@@ -32,7 +33,8 @@ def die_with_parent(parent: int, *, execs: bool = False) -> None:
 def die_with_process(parent: int) -> None:
     """Have a thread kill this process when `parent` ends.
 
-    The kernel would do so when the thread that started it ends.
+    The kernel's signal is no substitute where the parent has threads: it comes as soon as the thread that started this
+    process ends.
     """
     from threading import Thread  # noqa: PLC0415 - guard and keeper start faster without it
 

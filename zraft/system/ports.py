@@ -73,7 +73,7 @@ def _bound(host: str, port: int) -> socket.socket:
     connection finds such a program. That is the last resort, since it starts a gateway that waits for a client.
     """
     family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
-    _bind(family, address).close()  # It fails for a port in use, and for another host's address, which is not called.
+    _bind(family, address).close()  # It fails for a port in use, and for another host's address, which is never probed.
     if port and _may_ask(str(address[0])) and answers(str(address[0]), port):
         raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
     return _bind(family, address)
@@ -108,20 +108,21 @@ def describe_holder(host: str, port: int) -> str:
 
 
 def _describe(process: Path) -> str:
-    words = [os.fsdecode(word) for word in (process / "cmdline").read_bytes().split(b"\0")]
-    if not any(os.path.basename(word) == "zraft" for word in words[:4]):
+    """Return which cluster a process belongs to, given its directory in ``/proc``; empty if it is not zraft."""
+    argv = [os.fsdecode(word) for word in (process / "cmdline").read_bytes().split(b"\0")]
+    if not any(os.path.basename(word) == "zraft" for word in argv[:4]):
         return ""
-    named = {option: value for option, value in pairwise(words) if option in ("--config", "--dir")}
-    here = (process / "cwd").readlink()
-    if "--config" in named or "--dir" in named:
-        file = here / named["--config"] if "--config" in named else here / named["--dir"] / "cluster.yaml"
+    options = {option: value for option, value in pairwise(argv) if option in ("--config", "--dir")}
+    cwd = (process / "cwd").readlink()
+    if "--config" in options or "--dir" in options:
+        file = cwd / options["--config"] if "--config" in options else cwd / options["--dir"] / "cluster.yaml"
     elif locks := [each for each in _open_files(process) if each.endswith("/supervisor.lock")]:
         file = Path(locks[0]).with_name("cluster.yaml")
     else:
         file = None
     if file is None or not file.is_file():
-        return f"zraft (pid {process.name}) in {here} has it"
-    if "--supervised" in words or "up" in words:
+        return f"zraft (pid {process.name}) in {cwd} has it"
+    if "--supervised" in argv or "up" in argv:
         return f"the cluster of {file} has it, and stops with: zraft cluster down --config {quote(str(file))}"
     return f"the cluster of {file} has it (pid {process.name})"
 

@@ -1,7 +1,7 @@
 """A user's command with all processes that it starts: how to signal them, when to kill them, and when they are gone.
 
-The keeper of a script, the guard of a ``-- CMD`` and the holder of floating IPs each run one command at a time. So the
-tree consists of all descendants of the calling process; see `family`. Times are those of `boot_ms`.
+The keeper of a hook, the guard of a ``-- CMD`` and the address holder of floating IPs each run one command at a time.
+So the tree consists of all descendants of the calling process; see `family`. Times are those of `boot_ms`.
 """
 
 import os
@@ -15,7 +15,7 @@ from zraft.system import family, procfs
 from zraft.system.clock import boot_ms
 
 LEFT_AFTER_MS = 100.0
-"""The processes of a pipeline exit one after the other, so they count as left only this long after the command."""
+"""How long after the command's exit its processes count as left behind. Those of a pipeline exit one by one."""
 LINGER_MS = 1_000.0
 """How long the processes of a failed leader hook may take to exit by themselves. A log filter needs that time."""
 SSH_MASTER_EXIT = 255
@@ -28,8 +28,7 @@ KILL_PAUSE_UPPER_MS = 1_000.0
 STUCK_AFTER_MS = 1_000.0
 """Time from the first SIGKILL until remaining processes are reported."""
 KILL_WALKS_MAX = 8
-"""Limit of searches in one round of SIGKILL.
-A search is repeated while it finds new processes, which have just been forked."""
+"""Limit of searches in one round of SIGKILL. A search is repeated while it finds newly forked processes."""
 
 
 class SignalTo(StrEnum):
@@ -43,7 +42,7 @@ class SignalTo(StrEnum):
 
     @classmethod
     def of(cls, order: Mapping[str, object]) -> "SignalTo":
-        """Return what the order of a keeper or of a holder asks for."""
+        """Return what the order of a keeper or of an address holder asks for."""
         if order.get("signals_main"):
             return cls.MAIN
         return cls.GROUP if order.get("signals_group") else cls.ALL
@@ -123,7 +122,7 @@ class ProcessTree:
 
     @property
     def _awaits_others(self) -> bool:
-        """Whether the turn of a spared process may come at any moment."""
+        """Whether a process that has not got the stop signal yet may become due for it at any moment."""
         if not self._has_spared_others:
             return False
         if self._signal_to is SignalTo.MAIN and not family.knows_only_groups():
@@ -217,6 +216,7 @@ class ProcessTree:
         self._signal(new)
 
     def _terminate_others_after_group(self) -> None:
+        """Send the stop signal to the remaining processes, once the command's group is empty."""
         found = family.own_descendants()
         if -self.pid not in map(family.group_of, found):
             self._has_spared_others = False
@@ -287,7 +287,7 @@ def kill_descendants(spared: Container[int] = ()) -> list[int]:
 def kill_all_descendants() -> None:
     """Kill every descendant and wait until none is left.
 
-    Called when guard or keeper fails, so that no script outlives it.
+    Called when guard or keeper fails, so that no hook outlives it.
     """
     while True:
         kill_descendants()

@@ -13,11 +13,12 @@ from zraft.system import libc
 _MCL_CURRENT = 1
 _MCL_FUTURE = 2
 _LOCKED_STACK_BYTES = 512 << 10
-"""A locked stack takes memory whole, and the usual one has 8 MiB."""
+"""The stack size of threads once memory is locked. A locked stack is fully resident, and the usual one has 8 MiB."""
 _OPEN_FILES_MAX = 1 << 20
 _OPEN_MAX = 10_240
 """Old versions of macOS refuse a limit above `kern.maxfilesperproc`; their setrlimit(2) advises this one."""
 _open_files_before: tuple[int, int] | None = None
+"""The soft and the hard limit before `raise_file_limit`; None if it has not raised them."""
 
 
 def raise_file_limit() -> int:
@@ -124,6 +125,7 @@ def lock_memory() -> bool:
 
 
 def _may_lock_anything() -> bool:
+    """Return whether this process may lock any amount of memory."""
     soft, hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)
     if soft == resource.RLIM_INFINITY:
         return True

@@ -18,9 +18,9 @@ class Received(NamedTuple):
 
     number: int
     is_from_terminal: bool = False
-    """Then the whole process group has got it. Known only if `SignalQueue.knows_origins`."""
+    """Whether the terminal sent it, to the whole process group. Known only if `SignalQueue.knows_origins`."""
     sender: int = 0
-    """The process that has sent it, on the same condition."""
+    """The process that has sent it. Known only if `SignalQueue.knows_origins`."""
 
 
 class SignalQueue:

@@ -1,4 +1,7 @@
-"""The private directory under ``/tmp`` for Unix sockets that cannot lie where they are configured."""
+"""The private directory under ``/tmp`` for Unix sockets that cannot lie where they are configured.
+
+That is the case if the path is too long for a socket, or if its directory has the marker file `MOVED`.
+"""
 
 import errno
 import os

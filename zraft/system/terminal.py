@@ -12,14 +12,14 @@ def take_foreground(former: int) -> bool:
 
     Nothing happens in a pipeline, whose other commands may need the terminal. Return whether the terminal was taken.
     """
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTTOU})  # It would stop a process in the background.
+    old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTTOU})  # It would stop a process in the background.
     try:
-        holder = os.tcgetpgrp(0)
-        if stat.S_ISFIFO(os.fstat(1).st_mode) or (holder != former and exists(-holder)):
+        foreground_group = os.tcgetpgrp(0)
+        if stat.S_ISFIFO(os.fstat(1).st_mode) or (foreground_group != former and exists(-foreground_group)):
             return False
         os.tcsetpgrp(0, os.getpgrp())
     except OSError:
         return False  # Standard input is not the terminal of this session.
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+        signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
     return True

@@ -61,13 +61,16 @@ def is_in_signal_handler() -> bool:
 
 
 def _has_signal_handler(frames: list[FrameType]) -> bool:
-    """Look at frames, the outermost first. A handler gets the interrupted frame as an argument."""
+    """Return whether one of these frames, the outermost first, is that of a signal handler.
+
+    A frame counts if it runs an installed handler, or has its caller's frame as an argument, as any handler does.
+    """
     handlers = [getattr(signal.getsignal(each), "__code__", None) for each in signal.valid_signals()]
     for caller, called in pairwise(frames):
-        names, rest, _, values = inspect.getargvalues(called)
-        more = values.get(rest or "")
+        names, varargs_name, _, values = inspect.getargvalues(called)
+        varargs = values.get(varargs_name or "")
         if called.f_code in handlers or any(
-            each is caller for each in (*map(values.get, names), *(more if isinstance(more, tuple) else ()))
+            each is caller for each in (*map(values.get, names), *(varargs if isinstance(varargs, tuple) else ()))
         ):
             return True
     return False

@@ -8,7 +8,7 @@ from zraft.system import libc
 from zraft.system.clock import CLOCK, boot_ms
 
 SLICE_MS = 100.0
-"""The longest wait without a timer of the kernel, and so the longest delay after a suspend."""
+"""The longest single wait on a system without kernel timers, and so the longest delay after a suspend."""
 _TFD_TIMER_ABSTIME = 1
 
 
