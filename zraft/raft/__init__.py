@@ -338,7 +338,7 @@ leftovers      are found by ``prev``, and      are removed while a follower is  
 observer       the *learner*, until its        the *observer*: never votes, and  the *observer*: every broker that is
                promotion                       serves reads                      not a voter
 controller     what the leader starts as its   none; it is built on top, with    the leader of the metadata quorum is
-               script, under its term          ephemeral nodes                   the active *controller*
+               job, under its term             ephemeral nodes                   the active *controller*
 ISR            none: any majority              none                              for the data of partitions, not for
                                                                                  metadata: *all* replicas that are in
                                                                                  sync; the controller names them

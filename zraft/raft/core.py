@@ -463,14 +463,16 @@ class Raft(Voter):
         shown = (self.role.name, self.term, self.role.leader)
         if shown == self._reported_role:
             return None
-        same = self._reported_role is not None and self._reported_role[1:] == shown[1:]
-        by_log = same and {Role.FOLLOWER, Role.LEARNER} == {
+        has_same_term_and_leader = self._reported_role is not None and self._reported_role[1:] == shown[1:]
+        is_by_membership = has_same_term_and_leader and {Role.FOLLOWER, Role.LEARNER} == {
             shown[0],
             self._reported_role[0] if self._reported_role else None,
         }
         self._reported_role = shown
         role, term, leader = shown
-        return RoleChange(role=role, term=term, leader=leader, reason="membership" if by_log else self._reason)
+        return RoleChange(
+            role=role, term=term, leader=leader, reason="membership" if is_by_membership else self._reason
+        )
 
     @property
     def deadline(self) -> float:
@@ -526,7 +528,11 @@ class Raft(Voter):
         assert term >= self.term, f"term went back: {self.term} -> {term}"
         assert leader != self.id, "a node cannot follow itself"
         self._forget_reads()
-        self._end_candidacy("higher_term" if term > self.term else "another_leads" if leader else "refused")
+        if term > self.term:
+            outcome = "higher_term"
+        else:
+            outcome = "another_leads" if leader else "refused"
+        self._end_candidacy(outcome)
         if term > self.term:
             self.note("term_update", term=term, before=self.term)
             self._raise_term(term)

@@ -145,7 +145,7 @@ class Follower:
         state.send(source, self._answer_with_own_news(message))
 
     def _take_news_of_leader(self, message: Heartbeat) -> None:
-        """Note what zraft adds to a heartbeat: the cluster time, and how the leader and its script are doing."""
+        """Note what zraft adds to a heartbeat: the cluster time, and how the leader and its job are doing."""
         state = self.state
         state.heard_time_ms = max(state.heard_time_ms, message.time_ms)
         state.confirmed_term = 0 if message.is_interim else state.term

@@ -1,8 +1,8 @@
 """What the caller decides for the core: which nodes should lead, and which may take part.
 
-The caller hands the core one immutable `Policy` by `Raft.set_policy`. Its heart is the node's `Standing`: a rank, and
-no reasons. Each follower tells its leader a *report*, which the core carries without reading it. The caller's `judge`
-turns a report into the standing of that follower.
+The caller hands the core one immutable `Policy` by `Raft.set_policy`. Its main part is the node's `Standing`: a rank,
+and no reasons. Each follower tells its leader a *report*, which the core carries without reading it. The caller's
+`judge` turns a report into the standing of that follower.
 
 The rank never decides a vote, so the safety of Raft does not depend on it. A node of any rank can win an election, and
 must if it alone has the whole log. That leader then transfers leadership to a node of a higher rank.
@@ -17,7 +17,10 @@ from zraft.raft.types import NodeId, Report, Schemas
 
 
 class Rank(IntEnum):
-    """How well a node is suited to lead. Above ``BARRED``, a node leads if no node has a higher rank."""
+    """How well a node is suited to lead. Above ``BARRED``, a node leads if no node has a higher rank.
+
+    `zraft.wire.fitness` decides which rank a node has.
+    """
 
     NEVER = 0
     BARRED = 1
@@ -67,7 +70,7 @@ class Policy(msgspec.Struct, frozen=True):
     """What this node tells its leader, for the leader's `judge`. A leader's heartbeats carry its own report."""
     judge: Callable[[Report], Standing] = lambda report: Standing()
     why: str = ""
-    """The text of a transfer that this node begins since another goes before it; empty for its priority."""
+    """The reason to log for a transfer to a node that `goes_before` this one; if empty, priority is named."""
     excluded: tuple[NodeId, ...] = ()
     """The members whose rank is ``NEVER``, whatever they report."""
     is_busy: bool = False

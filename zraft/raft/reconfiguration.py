@@ -168,6 +168,7 @@ class Reconfiguration:
         return self._change_to(enter_joint(self.current, goal))
 
     def _check_free(self, first_own_index: Index) -> None:
+        """Raise `NotYet` unless a new change may begin now."""
         if self._state.log.commit_index < first_own_index:
             # Otherwise two leaders could each begin a change without knowing of the other's, and act on memberships
             # whose majorities share no node. This bug was found in 2015 in the published algorithm for changes of one

@@ -224,7 +224,10 @@ class State(ABC):
 
     @property
     def accepts_leadership(self) -> bool:
-        """Whether this node stands for election in place of a leader that goes. That one knew whom to exclude."""
+        """Whether this node stands for election in place of a leader that leaves.
+
+        It does not check `Policy.excluded`, because that leader has already done so when it chose this node.
+        """
         return can_stand_in(self.policy.standing)
 
     @property

@@ -233,6 +233,7 @@ class LeadershipTransfer:
         self._state.become_follower(self._state.term, None, "removed")
 
     def _abort(self) -> bool:
+        """End a transfer that has timed out; return False if this node no longer leads."""
         state = self._state
         transfer = self.current
         assert transfer is not None, "nothing to abort"
@@ -294,6 +295,7 @@ class LeadershipTransfer:
             self.begin(best, (state.policy.why if better else "") or f"{best} has a higher priority")
 
     def _has_unequal_peer(self, own: Standing) -> bool:
+        """Return whether a peer has another nonzero priority than this leader, or more equipment."""
         for each in self._reconfiguration.progress.values():  # A plain loop, since each heartbeat asks this.
             if each.standing.priority not in (0, own.priority) or each.standing.equipment > own.equipment:
                 return True
@@ -329,4 +331,5 @@ class LeadershipTransfer:
 
 
 def _merit(node: Standing) -> tuple[int, Rank, bool]:
+    """Return the first sort key for successors; a greater one is better."""
     return node.equipment, node.rank, not node.is_on_probation
