@@ -7,7 +7,7 @@ holder* is the node that has the script lease, and so the job. A cleanup is *owe
 the last run of the leader hook.
 """
 
-from typing import Any, TypeVar
+from typing import TypedDict, TypeVar, Unpack
 
 from msgspec.structs import replace
 
@@ -20,7 +20,7 @@ from zraft.hooks.deciding.owed_cleanups import Cleanups
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.programs import HookSettings
-from zraft.raft.types import Term
+from zraft.raft.types import NodeId, Term
 from zraft.wire.event_types import HookEvent, TransferEvent
 from zraft.wire.fitness import Condition
 from zraft.wire.jobstop import Cleanup
@@ -29,6 +29,20 @@ from zraft.wire.readiness import Course, Readiness
 SERVED_AFTER_MS = 30_000
 """A job that crashes sooner has never served, so a standby is not at fault for failing to follow that leader."""
 Explained = TypeVar("Explained", HookEvent, TransferEvent)
+
+
+class ContextChanges(TypedDict, total=False):
+    """New values for some fields of `CheckContext`, which explains them."""
+
+    leader_run: int
+    role_run: int
+    leader: NodeId
+    leader_host: str
+    too_short_ms: float
+    lost_run: int
+    is_restarting: bool
+    leader_run_at: float
+    job_starts: int
 
 
 class ConditionTracker:
@@ -65,7 +79,7 @@ class ConditionTracker:
         self._leader_hook = leader_hook
         self.probation = Probation()
 
-    def tell_check(self, **fields: Any) -> None:
+    def tell_check(self, **fields: Unpack[ContextChanges]) -> None:
         """Change these fields of `check_context`."""
         self.check_context = self.check_context._replace(**fields)
 
