@@ -64,7 +64,7 @@ def main() -> None:
     parser.add_argument("--load", default="put:16")
     options = parser.parse_args()
     with temporary_cluster("zv") as cluster, browsing() as browser:
-        cluster.say("up", "--nodes", "3", "--detach")
+        cluster.control_line("up", "--nodes", "3", "--detach")
         gateway = Gateway(cluster)
         puts_a_second(cluster, "put:64")  # Fills the history of the store.
         alone, monitor, page, delays = [puts_a_second(cluster, options.load)], [], [], []

@@ -100,7 +100,7 @@ class Cluster:
         """Run `zraft cluster WORDS`, which must succeed; return what it prints."""
         return self.run("cluster", *words, *self._dir_option).stdout
 
-    def say(self, *words: str) -> str:
+    def control_line(self, *words: str) -> str:
         """Return the one line that `zraft cluster WORDS` prints."""
         lines = self.control(*words).splitlines()
         assert len(lines) == 1, lines
@@ -229,10 +229,10 @@ class Cluster:
         """
         return [pid for pid in self.pids if alive(pid) and not is_exiting(pid)]
 
-    def end_whole(self, nodes: int) -> None:
+    def stop_and_check(self, nodes: int) -> None:
         """Stop the detached cluster; check that all nodes were running, and that no process is left."""
         self.remember()
-        assert self.say("down") == f"{nodes} nodes stopped; no process of the cluster is left"
+        assert self.control_line("down") == f"{nodes} nodes stopped; no process of the cluster is left"
         assert self.left() == []
 
     def destroy(self) -> None:
@@ -273,7 +273,7 @@ class Cluster:
         reply = ask(self.config.cluster_id, end, TransferRequest, 5)[led.node]
         assert reply is not None and reply.outcome in (Outcome.DONE, Outcome.REFUSED), reply
 
-    def whole(self, nodes: int = len(NODES)) -> Led:
+    def await_leader(self, nodes: int = len(NODES)) -> Led:
         """Wait until `nodes` nodes answer, one leads, and all others follow it and may vote; return the leader."""
         return eventually(f"{nodes} nodes agree on a leader", lambda: self.agreed(nodes), SOON_S, pause_s=FINE_PAUSE_S)
 

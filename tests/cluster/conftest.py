@@ -23,11 +23,11 @@ def clusters() -> Iterator[Cluster]:
 def shared() -> Iterator[Cluster]:
     """Yield a detached cluster of three nodes for all tests of a module; each test leaves all nodes running."""
     with temporary_cluster("zc") as made:
-        ready = made.say("up", "--nodes", "3", "--detach")
+        ready = made.control_line("up", "--nodes", "3", "--detach")
         assert ready.startswith("cluster ready: n")
         made.remember()
         yield made
-        made.end_whole(3)
+        made.stop_and_check(3)
 
 
 @pytest.fixture

@@ -19,5 +19,5 @@ def shown(clusters: Cluster, line: str) -> list[dict[str, Any]]:
 def transfer(clusters: Cluster) -> tuple[str, str]:
     """Restart the leader, so that it transfers leadership; return the old and the new leader."""
     old = clusters.leader()
-    clusters.say("restart", old)
+    clusters.control_line("restart", old)
     return old, eventually("another leads", lambda: (new := clusters.leader()) != old and new)

@@ -24,7 +24,7 @@ def cut_off_with_a_lost_entry(cluster: Cluster, do) -> tuple[str, int]:
     """
 
     def attempt():
-        old = cluster.whole(len(cluster.config.nodes))
+        old = cluster.await_leader(len(cluster.config.nodes))
         do(old.node, "isolate")
         new = cluster.led(old)
         index, *_ = eventually(

@@ -132,7 +132,7 @@ def test_catalog_events_survive_leader(shared: Cluster):
     assert [event["revision"] for event in found] == sorted(event["revision"] for event in found)
     for event in found:
         assert abs(datetime.fromisoformat(event["time"]) - began) < timedelta(minutes=1)
-    shared.say("kill", "leader")
+    shared.control_line("kill", "leader")
     shared.leader()
     assert shown(shared, "events --kind topic --since 1h")[-2:] == found
 
@@ -151,13 +151,13 @@ def test_follower_redirects_catalog_command(shared: Cluster):
 def test_catalog_survives_restart_of_all_nodes(shared: Cluster):
     uuid = registered(shared, "broker register --broker-id 70 --host h --port 1")
     before = shown(shared, "fetch")
-    shared.say("kill", "leader")
+    shared.control_line("kill", "leader")
     shared.leader()
     assert shown(shared, "fetch") == before
     for node in ("n1", "n2", "n3"):
-        shared.say("stop", node)
+        shared.control_line("stop", node)
     for node in ("n1", "n2", "n3"):
-        shared.say("start", node)
+        shared.control_line("start", node)
     shared.leader()
     assert shown(shared, "fetch") == before
     assert registered(shared, "broker register --broker-id 70 --host h --port 1") == uuid

@@ -27,7 +27,7 @@ def faulty(clusters: Cluster) -> Cluster:
     """Start three nodes, of which n1 has the bug and leads."""
     plant_bug(clusters)
     clusters.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = str(1 << 20)
-    clusters.say("up", "--nodes", "3", "--detach")
+    clusters.control_line("up", "--nodes", "3", "--detach")
     clusters.remember()
     eventually("n1 leads", lambda: clusters.run("leader", "--transfer", "n1", code=None).returncode == 0)
     return clusters
@@ -117,7 +117,7 @@ def test_wrong_state_is_found_kept_and_cured(faulty: Cluster) -> None:
     assert not found["agree"] and difference["majority"] == ["n2", "n3"]
     eventually("n1 has a snapshot", lambda: list(faulty.directory.glob("data/n1/*/*.snap")))
     (faulty.place / "faulty").unlink()
-    faulty.end_whole(3)
+    faulty.stop_and_check(3)
     faulty.run("cluster", "up", "--detach")
     faulty.remember()
     eventually("it is still known", lambda: status(faulty)["differences"] == [difference])
@@ -125,11 +125,11 @@ def test_wrong_state_is_found_kept_and_cured(faulty: Cluster) -> None:
         "n1 has diverged from n2 n3 in the state of the state machine kv"
     )
 
-    faulty.say("stop", "n2")
+    faulty.control_line("stop", "n2")
     with client_of(faulty) as client:
         eventually("n2 is missed", lambda: not all(each.answers for each in client.members.list().members))
     assert "too few other voters" in faulty.run("member", "replace", "n1", "--timeout", "30", code=2).stderr
-    faulty.say("start", "n2")
+    faulty.control_line("start", "n2")
     eventually(
         "it is replaced", lambda: faulty.run("member", "replace", "n1", "--timeout", "30", code=None).returncode == 0
     )
@@ -141,12 +141,12 @@ def test_wrong_state_is_found_kept_and_cured(faulty: Cluster) -> None:
 
 
 def test_verify_says_what_it_could_not_compare(clusters: Cluster) -> None:
-    clusters.say("up", "--nodes", "3", "--detach")
+    clusters.control_line("up", "--nodes", "3", "--detach")
     clusters.remember()
-    clusters.say("stop", "n3")
+    clusters.control_line("stop", "n3")
     done = clusters.run("verify", code=3)
     assert "only 2 of 3 nodes" in done.stdout and "n3 does not answer" in done.stderr
-    clusters.say("stop", "n2")
+    clusters.control_line("stop", "n2")
     assert "there is no leader" in clusters.run("verify", "--timeout", "1", code=3).stderr
-    clusters.say("down")
+    clusters.control_line("down")
     assert "no node" in clusters.run("verify", code=3).stderr

@@ -62,7 +62,7 @@ def test_march_continues_under_new_leader(shared: Cluster):
     before, head = places(shared), leader_of(shared)
     x, y = before[head]
     going = shown(shared, f"march --to {x + 60} {y} --every-ms 50 --detach")
-    shared.say("kill", "leader")
+    shared.control_line("kill", "leader")
     shared.leader()
     ended = eventually("it arrives", lambda: [line for line in table(shared) if "arrived" in line])
     assert ended == [f"march {going['number']} to [{x + 60}, {y}]: arrived after 60 steps"]

@@ -24,7 +24,7 @@ def leads_beside(shared: Cluster, former: str) -> bool:
 def test_minority_rejects_requests_until_heal(shared: Cluster) -> None:
     leader = shared.leader()
     others = [name for name in shared.status() if name != leader]
-    said = shared.say("partition", leader, ",".join(others))
+    said = shared.control_line("partition", leader, ",".join(others))
     assert said == f"partitioned: {leader} | {', '.join(others)}; undo with: zraft cluster heal"
     table = shared.run("status", "--wide").stdout
     assert f"warning: {leader}: fault: partitioned from {', '.join(others)}" in table
@@ -35,7 +35,7 @@ def test_minority_rejects_requests_until_heal(shared: Cluster) -> None:
     assert "nothing happened" in late.stderr
     shared.run("kv", "get", "k", "--node", leader, "--from-follower", "--timeout", "1", code=3)
     assert shared.run("kv", "get", "k", "--node", leader, "--stale", code=None).stdout in ("", "majority")
-    assert shared.say("heal") == "all links restored"
+    assert shared.control_line("heal") == "all links restored"
     eventually("all nodes are equal", lambda: equal(shared))
     assert "fault" not in shared.run("status").stdout
     reads = [shared.run("kv", "get", "k", "--node", name, "--from-follower").stdout for name in shared.status()]
@@ -47,9 +47,9 @@ def test_isolated_follower_changes_no_term(shared: Cluster) -> None:
     leader = shared.leader()
     before = shared.status()[leader]["term"]
     follower = next(name for name in shared.status() if name != leader)
-    shared.say("isolate", follower)
+    shared.control_line("isolate", follower)
     eventually("it is a pre-candidate", lambda: shared.status()[follower]["role"] == "pre_candidate")
-    shared.say("heal")
+    shared.control_line("heal")
     eventually("all nodes are equal", lambda: equal(shared))
     assert (shared.leader(), shared.status()[leader]["term"]) == (leader, before)
 
@@ -58,10 +58,10 @@ def test_isolated_follower_changes_no_term(shared: Cluster) -> None:
 def test_heal_ignores_stopped_node(shared: Cluster) -> None:
     leader = shared.leader()
     follower = next(name for name in shared.status() if name != leader)
-    shared.say("stop", follower)
-    assert shared.say("isolate", "leader").startswith(f"isolated {leader}; all other links are intact; ")
-    assert shared.say("heal") == f"all links restored ({follower} not running)"
-    shared.say("start", follower)
+    shared.control_line("stop", follower)
+    assert shared.control_line("isolate", "leader").startswith(f"isolated {leader}; all other links are intact; ")
+    assert shared.control_line("heal") == f"all links restored ({follower} not running)"
+    shared.control_line("start", follower)
     eventually("all nodes are equal", lambda: equal(shared))
 
 
@@ -69,12 +69,12 @@ def test_heal_ignores_stopped_node(shared: Cluster) -> None:
 def test_heal_reports_paused_node(shared: Cluster) -> None:
     leader = shared.leader()
     follower = next(name for name in shared.status() if name != leader)
-    shared.say("isolate", follower)
-    shared.say("pause", follower)
+    shared.control_line("isolate", follower)
+    shared.control_line("pause", follower)
     said = shared.run("cluster", "heal", code=3).stderr
     assert f"{follower} did not answer and may have other links than the rest" in said
-    shared.say("resume", follower)
-    assert shared.say("heal") == "all links restored"
+    shared.control_line("resume", follower)
+    assert shared.control_line("heal") == "all links restored"
     eventually("all nodes are equal", lambda: equal(shared))
 
 
@@ -82,20 +82,20 @@ def test_heal_reports_paused_node(shared: Cluster) -> None:
 def test_restarted_node_stays_isolated(shared: Cluster) -> None:
     leader = shared.leader()
     follower = next(name for name in shared.status() if name != leader)
-    shared.say("isolate", follower)
-    shared.say("restart", follower)
+    shared.control_line("isolate", follower)
+    shared.control_line("restart", follower)
     eventually("it is a pre-candidate", lambda: shared.status()[follower]["role"] == "pre_candidate")
-    shared.say("heal")
+    shared.control_line("heal")
     eventually("all nodes are equal", lambda: equal(shared))
 
 
 def test_one_way_partition_drops_only_sent_messages(shared: Cluster) -> None:
     leader = shared.leader()
     others = [name for name in shared.status() if name != leader]
-    said = shared.say("partition", leader, "--one-way")
+    said = shared.control_line("partition", leader, "--one-way")
     assert said == f"dropping messages from {leader} to {', '.join(others)}; undo with: zraft cluster heal"
     eventually("another leads", lambda: leads_beside(shared, leader))
-    shared.say("heal")
+    shared.control_line("heal")
     eventually("all nodes are equal", lambda: equal(shared))
 
 
@@ -118,4 +118,4 @@ def test_faults_can_be_disabled(clusters: Cluster) -> None:
         refused = clusters.run("cluster", "heal", code=2).stderr
         assert "faults are not enabled here; start the cluster with cluster.faults: enabled" in refused
     finally:
-        clusters.say("down")
+        clusters.control_line("down")

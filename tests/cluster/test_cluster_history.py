@@ -139,22 +139,22 @@ def test_invalid_history_queries_are_refused(shared: Cluster, line: str, code: i
 
 @pytest.mark.thorough
 def test_history_of_stopped_cluster_is_what_is_recorded(clusters: Cluster) -> None:
-    clusters.say("up", "--nodes", "3", "--detach")
+    clusters.control_line("up", "--nodes", "3", "--detach")
     clusters.remember()
     leader = clusters.leader()
-    clusters.say("down")
+    clusters.control_line("down")
     for line in ("elections --timeout 1", "leaders --timeout 1", "events"):
         assert leader in clusters.run(*line.split(), code=3).stdout
 
 
 def test_history_without_a_majority_is_what_is_left(clusters: Cluster) -> None:
     """The commands that explain an outage work while it lasts."""
-    clusters.say("up", "--nodes", "3", "--detach")
+    clusters.control_line("up", "--nodes", "3", "--detach")
     clusters.remember()
     leader = clusters.leader()
     others = [name for name in NODES if name != leader]
     for node in others:
-        clusters.say("stop", node)
+        clusters.control_line("stop", node)
     eventually("it no longer leads", lambda: "no leader for" in clusters.run("leaders").stdout)
     status = clusters.run("status", "--check", code=3).stdout.splitlines()
     assert status[0].startswith("NO LEADER  ") and "1 of 3 nodes up, 2 needed" in status[0]
@@ -166,7 +166,7 @@ def test_history_without_a_majority_is_what_is_left(clusters: Cluster) -> None:
     *_, last, gap = clusters.run("leaders", "--last", "1").stdout.splitlines()
     assert last.split()[1] == leader and "  lost quorum " in last
     assert gap.split()[:3] == ["-", "-", "none"]
-    clusters.say("start", others[0])
+    clusters.control_line("start", others[0])
     clusters.leader()
 
 
@@ -198,12 +198,12 @@ class Follower:
 
 
 def test_follow_misses_no_event_over_restarts(clusters: Cluster) -> None:
-    clusters.say("up", "--nodes", "3", "--detach")
+    clusters.control_line("up", "--nodes", "3", "--detach")
     clusters.remember()
     follower = Follower(clusters, "--kind", "role", "--kind", "started", "--kind", "candidacy")
     eventually("what has been is shown", lambda: len(follower.events) >= 6)
     old = clusters.leader()
-    clusters.say("kill", old)
+    clusters.control_line("kill", old)
     eventually("another leads", lambda: clusters.leader() != old)
     transfer(clusters)
 
@@ -222,7 +222,7 @@ def test_follow_misses_no_event_over_restarts(clusters: Cluster) -> None:
         assert [key(event) for event in own] == sorted(map(key, own), key=lambda each: (boots.index(each[1]), each[2]))
     assert follower.end() == 130
     clusters.remember()
-    clusters.say("down")
+    clusters.control_line("down")
 
 
 @pytest.mark.thorough
@@ -241,14 +241,14 @@ def test_heartbeats_are_recorded_if_configured(clusters: Cluster) -> None:
     assert received <= sent
     assert {beat["data"]["peer"] for beat in beats if beat["node"] != leader} == {leader}
     assert {event["kind"] for event in shown(clusters, "events")} > {"heartbeat", "role"}
-    clusters.say("down")
+    clusters.control_line("down")
 
 
 @pytest.mark.thorough
 def test_node_runs_without_writable_event_file(clusters: Cluster) -> None:
-    clusters.say("up", "--nodes", "3", "--detach")
+    clusters.control_line("up", "--nodes", "3", "--detach")
     clusters.remember()
-    clusters.say("down")
+    clusters.control_line("down")
     events = clusters.directory / "data" / "n1" / "events"
     for file in events.iterdir():
         file.unlink()
@@ -263,4 +263,4 @@ def test_node_runs_without_writable_event_file(clusters: Cluster) -> None:
     log = (clusters.directory / "log" / "n1.log").read_text()
     assert log.count("events can't be recorded: ") == 1
     assert [election["leader"] for election in shown(clusters, "elections")][-1] == clusters.leader()
-    clusters.say("down")
+    clusters.control_line("down")

@@ -70,7 +70,7 @@ def test_paused_scripts_start_after_resume(scripted: Cluster) -> None:
     first = scripted.leader()
     eventually("the leader script has run", lambda: leaders(scripted) == [first])
     scripted.run("hooks", "pause")
-    scripted.say("kill", first)
+    scripted.control_line("kill", first)
     second = eventually("another leads", lambda: next((n for n in [scripted.leader()] if n != first), None))
     # A script of that leader would have its entry in the log before this one.
     scripted.run("kv", "put", "a", "b")
@@ -110,7 +110,7 @@ def test_history_has_runs_of_guard_after_node_was_killed(clusters: Cluster) -> N
     clusters.ready("--nodes", "3")
     node = clusters.leader()
     eventually("the leader script runs", lambda: [run for run in runs(clusters, node) if run["event"] == "leader"])
-    clusters.say("kill", node)
+    clusters.control_line("kill", node)
     eventually("the node answers again", lambda: clusters.statuses(node))
 
     def told() -> list[dict[str, Any]]:

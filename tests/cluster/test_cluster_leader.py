@@ -93,7 +93,7 @@ def test_watch_runs_command_for_each_new_leader(shared: Cluster, watch: Watch):
     for target in (name for name in ("n1", "n2", "n3") if name != first["leader"]):
         eventually("the command runs for it", lambda target=target: follows_transfer(shared, watch, target))
     for _ in range(2):
-        shared.say("kill", "leader")
+        shared.control_line("kill", "leader")
         watch.follows(shared)
     watch.process.send_signal(signal.SIGINT)
     assert watch.process.wait(PATIENCE_S) == 130
@@ -105,11 +105,11 @@ def test_watch_runs_command_for_each_new_leader(shared: Cluster, watch: Watch):
 @pytest.mark.thorough
 def test_watch_ignores_former_leader_after_pause(shared: Cluster, watch: Watch):
     first = watch.follows(shared)
-    shared.say("pause", first["leader"])
+    shared.control_line("pause", first["leader"])
     try:
         eventually("another one leads", lambda: watch.follows(shared)["leader"] != first["leader"])
     finally:
-        shared.say("resume", first["leader"])
+        shared.control_line("resume", first["leader"])
     shared.leader()
     watch.check()
     assert watch.noted().count((first["leader"], first["term"])) == 1
@@ -120,14 +120,14 @@ def test_transfer_to_stopped_node_is_refused(shared: Cluster):
     shared.leader()
     first = leader(shared)
     other = next(name for name in ("n1", "n2", "n3") if name != first["leader"])
-    shared.say("stop", other)
+    shared.control_line("stop", other)
     try:
         refused = shared.run("leader", "--transfer", other, "--timeout", "2", code=1)
         assert f"{first['leader']} " in refused.stderr
         # It may have told the other to stand before it knew that it is down; then it leads on in the next term.
         eventually("the same node leads", lambda: leader(shared)["leader"] == first["leader"])
     finally:
-        shared.say("start", other)
+        shared.control_line("start", other)
         shared.leader()
 
 
@@ -136,10 +136,10 @@ def test_minority_has_no_leader(shared: Cluster):
     first = leader(shared)
     others = [name for name in ("n1", "n2", "n3") if name != first["leader"]]
     for name in others:
-        shared.say("pause", name)
+        shared.control_line("pause", name)
     try:
         eventually("no node leads", lambda: shared.run("leader", code=None).returncode == 1)
     finally:
         for name in others:
-            shared.say("resume", name)
+            shared.control_line("resume", name)
         shared.leader()

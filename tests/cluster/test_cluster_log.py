@@ -62,7 +62,7 @@ def test_log_show_refuses_unknown_node_range_and_directory(shared: Cluster, tmp_
 
 
 def test_log_show_reads_directory_of_stopped_node(shared: Cluster) -> None:
-    shared.say("stop", "n2")
+    shared.control_line("stop", "n2")
     try:
         line = shared.run("log", "show", "n2", code=3).stderr
         own = directory(shared, "n2")
@@ -76,17 +76,17 @@ def test_log_show_reads_directory_of_stopped_node(shared: Cluster) -> None:
         assert len(json.loads(kept.stdout)) > 1
         assert {path: path.read_bytes() for path in own.rglob("*") if path.is_file()} == before
     finally:
-        shared.say("start", "n2")
+        shared.control_line("start", "n2")
 
 
 @pytest.mark.thorough
 def test_log_show_refuses_damaged_directory(shared: Cluster, tmp_path: Path) -> None:
-    shared.say("stop", "n3")
+    shared.control_line("stop", "n3")
     try:
         copy = tmp_path / "n3"
         shutil.copytree(directory(shared, "n3"), copy)
     finally:
-        shared.say("start", "n3")
+        shared.control_line("start", "n3")
     segment = next(path for path in sorted(copy.glob("*.wal")) if path.read_bytes()[4_096:].strip(b"\0"))
     with segment.open("r+b") as file:
         file.seek(4_100)

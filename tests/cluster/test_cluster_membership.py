@@ -98,7 +98,7 @@ def test_cluster_grows_and_shrinks_under_load(three: Cluster, load: Load) -> Non
     assert three.run("leader", "--transfer", "n5").stdout.startswith("n5 leads term ")
     load.goes_on()
     for node in ("n4", "n1"):
-        assert f"{node} is no longer a member; {node} stopped and removed" in three.say("remove", node)
+        assert f"{node} is no longer a member; {node} stopped and removed" in three.control_line("remove", node)
     assert sorted(voters(three)) == ["n2", "n3", "n5"]
     assert list(three.status()) == ["n2", "n3", "n5"]
     load.goes_on()
@@ -113,8 +113,8 @@ def test_added_node_survives_cluster_restart(three: Cluster, load: Load) -> None
     three.ready()
     assert sorted(voters(three)) == ["extra", "n1", "n2", "n3"]
     assert three.leader() in voters(three)
-    assert three.say("stop", "extra").startswith("extra (pid ")
-    assert three.say("start", "extra").startswith("extra started")
+    assert three.control_line("stop", "extra").startswith("extra (pid ")
+    assert three.control_line("start", "extra").startswith("extra started")
     told = lines(three, "cluster", "add", "--name", "extra")
     assert told[-1] == "extra has caught up and is a voter", "adding a member again succeeds"
     load.check()
@@ -122,7 +122,7 @@ def test_added_node_survives_cluster_restart(three: Cluster, load: Load) -> None
 
 def test_removed_leader_is_replaced(three: Cluster, load: Load) -> None:
     gone = three.leader()
-    assert three.say("remove", "leader").startswith(f"{gone} is no longer a member; {gone} stopped")
+    assert three.control_line("remove", "leader").startswith(f"{gone} is no longer a member; {gone} stopped")
     left = sorted({"n1", "n2", "n3"} - {gone})
     assert sorted(voters(three)) == left
     assert three.leader() in left
@@ -134,9 +134,9 @@ def test_removed_leader_is_replaced(three: Cluster, load: Load) -> None:
 def test_replaced_node_without_data_votes_again(three: Cluster, load: Load) -> None:
     leader = three.leader()
     lost = next(name for name in ("n1", "n2", "n3") if name != leader)
-    three.say("stop", lost)
+    three.control_line("stop", lost)
     (three.directory / "data" / lost).rename(three.place / "lost")
-    three.say("start", lost)
+    three.control_line("start", lost)
     warning = f"{lost} has lost its data: zraft member replace {lost}"
     eventually("it is seen", lambda: warning in three.run("status").stdout)
     eventually(
@@ -156,7 +156,7 @@ def test_printed_repair_of_damaged_data_works(three: Cluster, load: Load) -> Non
     eventually("it has written the first key", lambda: b"key/000000" in log.read_bytes())
     later = f"key/{load.written + 1:06}".encode()  # Damage to the last write needs no repair: the leader resends that.
     eventually("another write follows", lambda: later in log.read_bytes())
-    three.say("stop", damaged)
+    three.control_line("stop", damaged)
     content = log.read_bytes()
     at = content.index(b"key/000000")
     log.write_bytes(content[:at] + b"?" + content[at + 1 :])
@@ -189,7 +189,7 @@ def test_replacement_may_be_slow_to_start(clusters: Cluster) -> None:
 def test_remove_refuses_to_lose_quorum(three: Cluster) -> None:
     leader = three.leader()
     down, other = sorted({"n1", "n2", "n3"} - {leader})
-    three.say("stop", down)
+    three.control_line("stop", down)
 
     def refused() -> subprocess.CompletedProcess[str] | None:
         done = three.run("cluster", "remove", other, code=2)
@@ -227,7 +227,7 @@ def test_add_without_quorum_fails_and_can_be_repeated(three: Cluster) -> None:
     leader = three.leader()
     others = sorted({"n1", "n2", "n3"} - {leader})
     for name in others:
-        three.say("pause", name)
+        three.control_line("pause", name)
     eventually("no node leads", lambda: three.run("leader", code=None).returncode == 1)
     assert "there is no leader" in three.run("leader", "--transfer", leader, "--timeout", "0.1", code=3).stderr
     assert three.run("cluster", "remove", others[0], "--timeout", "1", code=None).returncode in (3, 4)
@@ -235,7 +235,7 @@ def test_add_without_quorum_fails_and_can_be_repeated(three: Cluster) -> None:
     assert failed.returncode in (3, 4)
     assert "try again with zraft cluster add --name n4" in failed.stderr
     for name in others:
-        three.say("resume", name)
+        three.control_line("resume", name)
     assert lines(three, "cluster", "add", "--name", "n4")[-1] == "n4 has caught up and is a voter"
     assert sorted(voters(three)) == ["n1", "n2", "n3", "n4"]
 
@@ -268,9 +268,9 @@ def test_node_with_other_configuration_joins(three: Cluster, load: Load) -> None
         shown = json.loads(three.run("status", "--json").stdout)["nodes"]
         assert [node["node"] for node in shown] == ["n1", "n2", "n3", "far"]
         assert all(node["healthy"] for node in shown)
-        three.say("isolate", "n1")
+        three.control_line("isolate", "n1")
         assert "warning: n1: fault: partitioned from far, n2, n3" in three.run("status", "--wide").stdout
-        three.say("heal")
+        three.control_line("heal")
         lines(three, "member", "remove", "far")
         assert sorted(voters(three)) == ["n1", "n2", "n3"]
         load.goes_on()

@@ -53,7 +53,7 @@ def test_hooks_of_the_readme_follow_the_leader_under_honcho(clusters: Cluster):
     start_honcho(clusters, edit)
     clusters.printed("leader hook succeeded")
     eventually("the leader hook has run", only_the_leader_has_its_file)
-    clusters.say("stop", "leader")
+    clusters.control_line("stop", "leader")
     eventually("the file has moved", only_the_leader_has_its_file)
     clusters.end(signal.SIGINT)
 
@@ -70,13 +70,13 @@ def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
     clusters.run("kv", "put", "greeting", "hello")
     assert len(clusters.lines) < 27, clusters.lines
     for fault, undo in (("kill", ()), ("pause", ("resume",)), ("isolate", ("heal",)), ("partition", ("heal",))):
-        before = clusters.whole()
-        assert before.node in clusters.say(fault, "leader")
+        before = clusters.await_leader()
+        assert before.node in clusters.control_line(fault, "leader")
         after = clusters.led(before)
         clusters.printed(f"{after.node}  elected leader in term {after.term} with ")
         if undo:
-            clusters.say(*undo, *([before.node] if fault == "pause" else []))
-    clusters.whole()
+            clusters.control_line(*undo, *([before.node] if fault == "pause" else []))
+    clusters.await_leader()
     clusters.up(nodes=1)
     harmed = clusters.run("cluster", "down").stderr
     assert "two clusters run here; this command acts on that of .zraft/cluster.yaml" in harmed
@@ -107,7 +107,7 @@ def test_nodes_without_a_supervisor_are_not_called_stopped(clusters: Cluster):
     clusters.file.write_text(json.dumps({"nodes": [{"id": "n1", **{end: f"ipc://{end}" for end in ENDS}}]}))
     assert "this cluster is not running" in clusters.run("cluster", "kill", "n1", code=3).stderr
     with clusters.sandbox.running_command([*clusters.command, "node", "run", "--quiet"], clusters.place):
-        clusters.whole(1)
+        clusters.await_leader(1)
         for verb in ("kill", "isolate"):
             assert "its nodes run without a supervisor" in clusters.run("cluster", verb, "n1", code=3).stderr
 

@@ -22,7 +22,7 @@ Start = Callable[..., Process]
 @pytest.fixture
 def start(clusters: Cluster) -> Iterator[Start]:
     """Start a cluster of one node. Commands get a copy of its configuration, as on another machine."""
-    clusters.say("up", "--nodes", "1", "--detach")
+    clusters.control_line("up", "--nodes", "1", "--detach")
     clusters.remember()
     copy = str(shutil.copy(clusters.directory / "cluster.yaml", clusters.directory / "copy.yaml"))
     with ExitStack() as stack:
@@ -31,7 +31,7 @@ def start(clusters: Cluster) -> Iterator[Start]:
             return stack.enter_context(closing(Process(*words, command=command, ZRAFT_CONFIG=copy)))
 
         yield start
-    clusters.say("down")
+    clusters.control_line("down")
 
 
 def test_everything_that_follows_a_restored_cluster_ends_with_the_cause(clusters: Cluster, start: Start) -> None:
@@ -55,7 +55,7 @@ def test_everything_that_follows_a_restored_cluster_ends_with_the_cause(clusters
             command.until(bool, "its first line")
         eventually("the waiter is in line", lambda: len(client.kv.list("job/")) == 2)
         changes = client.kv.watch("k")
-        clusters.say("down")
+        clusters.control_line("down")
         clusters.directory.rename(clusters.place / "old")
         clusters.run("snapshot", "restore", "b.snap", "--dir", ".zraft", "--nodes", "1")
         shutil.copy(clusters.place / "old" / "copy.yaml", clusters.directory)
@@ -77,14 +77,14 @@ def test_watch_outlives_a_restart_but_not_the_loss_of_all_data(clusters: Cluster
         changes = client.kv.watch("k")
         client.kv.put("k", b"1")
         assert changes.take(PATIENCE_S).entry.value == b"1"
-        clusters.say("restart", "n1")
+        clusters.control_line("restart", "n1")
         client.kv.put("k", b"2")
         assert changes.take(PATIENCE_S).entry.value == b"2"
         eventually("the move is logged", lambda: "the watches go on at" in caplog.text)
         assert caplog.text.count("the watches leave") == 1
         leader = start("leader", "--watch")
         leader.until(bool, "the leader")
-        clusters.say("down")
+        clusters.control_line("down")
         shutil.rmtree(clusters.directory / "data")
         clusters.run("cluster", "up", "--detach")
         clusters.remember()
@@ -93,7 +93,7 @@ def test_watch_outlives_a_restart_but_not_the_loss_of_all_data(clusters: Cluster
         code, errors = leader.finish()
         assert code == 3 and "restarted without their data" in errors
         again = client.kv.watch("k")
-        clusters.say("restart", "n1")
+        clusters.control_line("restart", "n1")
         client.kv.put("k", b"3")
         assert again.take(PATIENCE_S).entry.value == b"3"
 

@@ -42,10 +42,10 @@ def test_rq_with_max_jobs_empties_its_queue_in_one_term(clusters: Cluster):
         fill += f"for _ in range({tasks}): q.enqueue('time.sleep', 0.25)"
         subprocess.run([python, "-c", fill], check=True)
         clusters.up("--on-success", "restart", "--", "rq", "worker", "--url", url, "--max-jobs", "5")
-        led = clusters.whole()
+        led = clusters.await_leader()
         eventually("all tasks are done", lambda: queue.zcard("rq:finished:default") == tasks, 200)
         eventually("the last worker is replaced", lambda: clusters.statuses()[led.node].script.restarts == tasks // 5)
-        assert clusters.whole() == led
+        assert clusters.await_leader() == led
         assert "10 automatic restarts" in clusters.run("status", "--strict").stdout
         clusters.control("down")
         running.terminate()
@@ -54,7 +54,7 @@ def test_rq_with_max_jobs_empties_its_queue_in_one_term(clusters: Cluster):
 def test_worker_restarts_in_a_pause_and_moves_with_a_drain(clusters: Cluster):
     runs = clusters.place / "runs"
     clusters.up("--wait", "--on-success", "restart", "--", "sh", "-c", "echo $ZRAFT_NODE $ZRAFT_TERM >>runs; sleep 1.1")
-    led = clusters.whole()
+    led = clusters.await_leader()
     clusters.run("hooks", "pause")
     clusters.transfer(led)
     before = len(runs.read_text().splitlines())

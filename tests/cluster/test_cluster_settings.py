@@ -117,7 +117,7 @@ def test_each_option_is_in_effect_after_a_restart_or_named(clusters: Cluster) ->
     said = clusters.run("cluster", "restart").stdout
     assert all(f"changed {key}" in said for key in of_a_pair)
     assert running(clusters)["hooks.on_power_off_failure"]["value"] == "block"
-    clusters.say("down")
+    clusters.control_line("down")
 
 
 def test_edited_added_and_removed_scripts_count_after_a_restart(clusters: Cluster) -> None:
@@ -205,7 +205,7 @@ def test_init_and_a_repeated_join_keep_what_they_were_given(clusters: Cluster) -
         clusters.run("config", "show", "--config", role, code=code)
     assert "value_bytes_max" not in clusters.run("status", "--config", "write").stdout
     for name in "ab":
-        clusters.say("down", "--dir", name)
+        clusters.control_line("down", "--dir", name)
 
 
 def test_slow_stop_script_is_awaited_up_to_the_bound_and_then_reported(clusters: Cluster) -> None:
@@ -268,7 +268,7 @@ def test_daemon_of_the_manual_runs_as_its_user_in_a_run_directory(clusters: Clus
 @as_root
 def test_recovery_by_root_keeps_the_owner(clusters: Cluster) -> None:
     up(clusters, nodes=2)
-    clusters.say("down")
+    clusters.control_line("down")
     shutil.rmtree(clusters.directory / "data/n2")
     for path in (clusters.directory, *clusters.directory.rglob("*")):
         os.chown(path, 4321, 4322)
@@ -284,7 +284,7 @@ def test_run_directory_of_the_last_release_keeps_scripts_and_settings() -> None:
         file.write_text(text := file.read_text() + "limits: {key_bytes_max: 9}  # mine\n")
         clusters.environment["PYTHONPATH"] = str(ROOT)
         assert "older zraft" in clusters.run("cluster", "restart").stdout
-        clusters.say("down")
+        clusters.control_line("down")
         led.unlink()
         up(clusters)
         eventually("the script runs again", led.exists)

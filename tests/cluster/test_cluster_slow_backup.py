@@ -59,7 +59,7 @@ def test_slow_backup_stops_no_node_and_starts_again_at_the_next_leader() -> None
             client.kv.put("meanwhile", b"written")
             assert list(held(made.place)) == [child] != [leader.pid]
             assert client.status()[leader.node].term == leader.term
-            made.say("kill", leader.node)
+            made.control_line("kill", leader.node)
             eventually("the child has ended with its node", lambda: not alive(child))
             eventually("another node makes the backup", lambda: len(list(held(made.place))) == 2)
             (made.place / "hold").unlink()

@@ -68,7 +68,7 @@ def test_save_survives_death_of_leader(shared: Cluster) -> None:
             parts.append(piece.data)
             if not killed:
                 killed.append(piece.node)
-                shared.say("kill", piece.node)
+                shared.control_line("kill", piece.node)
             last = piece
         machines = Machines(mount(config)[0])
         machines.restore(parts)
@@ -98,8 +98,8 @@ def test_save_refuses_invalid_targets(shared: Cluster, tmp_path: Path) -> None:
 def test_save_without_quorum_keeps_old_file(shared: Cluster) -> None:
     shared.run("snapshot", "save", "kept")
     before = (shared.place / "kept").read_bytes()
-    shared.say("stop", "n2")
-    shared.say("stop", "n3")
+    shared.control_line("stop", "n2")
+    shared.control_line("stop", "n3")
     try:
         for words in (["--node", "n2"], ["--node", "n1"], []):
             shared.run("snapshot", "save", "kept", "--timeout", "1", *words, code=3)
@@ -107,8 +107,8 @@ def test_save_without_quorum_keeps_old_file(shared: Cluster) -> None:
         shared.run("snapshot", "save", "other", "--timeout", "0.5", code=3)
         assert not (shared.place / "other").exists()
     finally:
-        shared.say("start", "n2")
-        shared.say("start", "n3")
+        shared.control_line("start", "n2")
+        shared.control_line("start", "n3")
         shared.leader()
         shared.remember()
 
@@ -187,13 +187,13 @@ def test_verify_checks_running_stopped_and_damaged_node(shared: Cluster, tmp_pat
         assert max(future.result() for future in futures) > 0
     assert f"{own} is in use (pid " in running.stderr
     assert running.stdout.endswith("no damage found\n")
-    shared.say("stop", "n3")
+    shared.control_line("stop", "n3")
     try:
         stopped = shared.run("log", "verify", own, "--json")
         copy = tmp_path / "n3"
         shutil.copytree(own, copy)
     finally:
-        shared.say("start", "n3")
+        shared.control_line("start", "n3")
         shared.remember()
     assert stopped.stderr == ""
     found = json.loads(stopped.stdout)

@@ -82,7 +82,7 @@ def test_kill_ends_the_wait_of_stop_and_down(cluster, worker):
         with cluster.sandbox.running("cluster", "down") as down:
             await_progress(down, run)
             worker.keeps_working(run)
-            assert "it stays stopped" in cluster.say("kill", run.node)
+            assert "it stays stopped" in cluster.control_line("kill", run.node)
             assert (stop.wait(COMMAND_S), down.wait(COMMAND_S)) == (0, 0)
     assert (worker.runs("start"), worker.runs("done")) == ([run], [])
 
@@ -94,7 +94,7 @@ def test_start_of_a_node_that_is_still_stopping_fails(cluster, worker):
         assert f"{run.node} is still stopping" in cluster.run("cluster", "start", run.node, code=3).stderr
         worker.finish(run)
         assert stop.wait(COMMAND_S) == 0
-    assert f"{run.node} started" in cluster.say("start", run.node)
+    assert f"{run.node} started" in cluster.control_line("start", run.node)
 
 
 def others(run):
@@ -128,7 +128,7 @@ def test_node_that_was_not_named_runs_the_job_once_the_quorum_is_back(cluster, w
         worker.finish(run)
         assert stop.wait(COMMAND_S) == 0
     assert worker.runs("start") == [run]
-    cluster.say("start", named)
+    cluster.control_line("start", named)
     second = worker.started(run)
     if second.node != spared:
         with cluster.sandbox.running("leader", "--transfer", spared) as transfer:

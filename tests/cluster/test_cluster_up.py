@@ -78,43 +78,43 @@ def test_killed_nodes_restart_with_their_data(clusters: Cluster):
 
 
 def test_detached_cluster_is_ready_when_up_returns(clusters: Cluster):
-    assert READY.fullmatch(clusters.say("up", "--nodes", "3", "--detach"))
+    assert READY.fullmatch(clusters.control_line("up", "--nodes", "3", "--detach"))
     clusters.remember()
     pid = clusters.supervisor()
     assert os.getsid(pid) == pid
     clusters.leader()
     assert "cluster ready: " in (clusters.directory / "log/supervisor.log").read_text()
-    clusters.say("pause", "n1")
+    clusters.control_line("pause", "n1")
     clusters.remember()
-    assert clusters.say("down") == "3 nodes stopped; no process of the cluster is left"
+    assert clusters.control_line("down") == "3 nodes stopped; no process of the cluster is left"
     assert clusters.left() == []
     assert "not running" in clusters.run("cluster", "down", code=3).stderr
 
 
 def test_up_reuses_data_unless_fresh(clusters: Cluster):
-    clusters.say("up", "--nodes", "1", "--detach")
+    clusters.control_line("up", "--nodes", "1", "--detach")
     clusters.run("kv", "put", "city", "Lisbon")
     clusters.remember()
-    clusters.say("down")
+    clusters.control_line("down")
     assert "holds a cluster of 1" in clusters.run("cluster", "up", "--nodes", "3", code=2).stderr
     assert "--yes" in clusters.run("cluster", "up", "--fresh", code=2).stderr
     lines = clusters.run("cluster", "up", "--detach").stdout.splitlines()
     assert lines[0] == f"using existing data of 1 node in {clusters.directory} (--fresh starts over)"
     assert clusters.run("kv", "get", "city").stdout.strip() == "Lisbon"
     clusters.remember()
-    clusters.say("down")
-    clusters.say("up", "--nodes", "1", "--detach", "--fresh", "--yes")
+    clusters.control_line("down")
+    clusters.control_line("up", "--nodes", "1", "--detach", "--fresh", "--yes")
     clusters.run("kv", "get", "city", code=1)
     clusters.remember()
-    clusters.say("down")
+    clusters.control_line("down")
     assert clusters.left() == []
 
 
 def test_cluster_starts_although_its_output_is_full(clusters: Cluster):
     """With existing data, there is a note to print before the start."""
-    clusters.say("up", "--nodes", "1", "--detach")
+    clusters.control_line("up", "--nodes", "1", "--detach")
     clusters.remember()
-    clusters.say("down")
+    clusters.control_line("down")
     with open("/dev/full", "w") as full:
         clusters.up_in_foreground(output=full.fileno())
     eventually("it runs", lambda: clusters.run("cluster", "status", code=None).returncode == 0)
@@ -142,10 +142,10 @@ def test_up_refuses_unusable_script(clusters: Cluster):
 
 @pytest.mark.thorough
 def test_cluster_is_ready_without_damaged_node(clusters: Cluster):
-    clusters.say("up", "--nodes", "3", "--detach")
+    clusters.control_line("up", "--nodes", "3", "--detach")
     clusters.run("kv", "put", "city", "Lisbon")
     clusters.remember()
-    clusters.say("down")
+    clusters.control_line("down")
     for file in (clusters.directory / "data/n2").iterdir():
         if file.is_file() and file.stat().st_size > 100:
             file.write_bytes(b"\xa5" * 4_096 + file.read_bytes()[4_096:])
@@ -155,7 +155,7 @@ def test_cluster_is_ready_without_damaged_node(clusters: Cluster):
     assert (row["state"], row["pid"], row["restarts"]) == ("failed", None, 0)
     line = next(line for line in clusters.run("cluster", "status").stdout.splitlines() if line.startswith("n2"))
     assert "data/n2" in line
-    clusters.say("down")
+    clusters.control_line("down")
     assert clusters.left() == []
 
 
@@ -168,7 +168,7 @@ def test_scripts_and_environment_reach_nodes(clusters: Cluster):
     clusters.remember()
     written = clusters.place / "leads"
     eventually("the script has run", lambda: written.exists() and written.read_text() == "n1 leads from-the-file\n")
-    clusters.say("down")
+    clusters.control_line("down")
     assert clusters.left() == []
 
 
@@ -225,14 +225,14 @@ def test_invalid_flags_fail_with_one_line(clusters: Cluster, words: tuple[str, .
 @pytest.mark.thorough
 def test_long_directory_path_works(clusters: Cluster):
     deep = str(clusters.place / ("deep" * 30))
-    assert READY.fullmatch(clusters.say("up", "--nodes", "1", "--detach", "--dir", deep))
+    assert READY.fullmatch(clusters.control_line("up", "--nodes", "1", "--detach", "--dir", deep))
     clusters.run("cluster", "kill", "leader", "--dir", deep)
     clusters.pids |= {
         row["pid"]
         for row in json.loads(clusters.run("cluster", "status", "--json", "--dir", deep).stdout)["nodes"]
         if row["pid"]
     }
-    assert "no process of the cluster is left" in clusters.say("down", "--dir", deep)
+    assert "no process of the cluster is left" in clusters.control_line("down", "--dir", deep)
     assert clusters.left() == []
 
 
@@ -292,4 +292,4 @@ def test_nodes_run_the_code_of_their_supervisor(clusters: Cluster):
     clusters.run("cluster", "up", "--nodes", "1", "--detach", ZRAFT_MACHINES="{mine: 'mine:Mine'}")
     clusters.remember()
     assert "mine " in clusters.run("verify").stdout
-    clusters.say("down")
+    clusters.control_line("down")

@@ -60,7 +60,7 @@ def test_cluster_status_equals_status(shared: Cluster):
 def test_killed_leader_is_restarted(shared: Cluster):
     leader = shared.leader()
     before = shared.status()[leader]
-    assert shared.say("kill", "leader") == f"{leader} (pid {before['pid']}) killed; restarting"
+    assert shared.control_line("kill", "leader") == f"{leader} (pid {before['pid']}) killed; restarting"
     assert not alive(before["pid"])
     row = eventually(
         f"{leader} runs again", lambda: (now := shared.status()[leader])["role"] and now["pid"] != before["pid"] and now
@@ -75,7 +75,7 @@ def test_kill_leader_finds_each_new_leader(shared: Cluster):
     whole(shared)
     first = shared.status()
     for _ in range(3):
-        shared.say("kill", "leader")  # It waits until there is a new leader.
+        shared.control_line("kill", "leader")  # It waits until there is a new leader.
     whole(shared)
     last = shared.status()
     assert sum(row["restarts"] for row in last.values()) == sum(row["restarts"] for row in first.values()) + 3
@@ -83,16 +83,16 @@ def test_kill_leader_finds_each_new_leader(shared: Cluster):
 
 def test_stopped_follower_does_not_change_leader(shared: Cluster):
     leader = shared.leader()
-    name = shared.say("stop", "follower").split()[0]
+    name = shared.control_line("stop", "follower").split()[0]
     assert name != leader
     row = shared.status()[name]
     assert (row["state"], row["pid"], row["guard_pid"], row["role"]) == ("stopped", None, None, None)
-    assert shared.say("stop", name) == f"{name} is already stopped"
+    assert shared.control_line("stop", name) == f"{name} is already stopped"
     assert f"{name} is not running (stopped)" in shared.run("cluster", "kill", name, code=1).stderr
     assert f"{name} is not running (stopped)" in shared.run("cluster", "pause", name, code=1).stderr
-    assert shared.say("start", name).startswith(f"{name} started (pid ")
+    assert shared.control_line("start", name).startswith(f"{name} started (pid ")
     assert shared.status()[name]["restarts"] == row["restarts"]
-    assert "is already running" in shared.say("start", name)
+    assert "is already running" in shared.control_line("start", name)
     whole(shared)
     assert shared.leader() == leader
 
@@ -100,7 +100,7 @@ def test_stopped_follower_does_not_change_leader(shared: Cluster):
 @pytest.mark.alone
 def test_paused_leader_follows_after_resume(shared: Cluster):
     leader = shared.leader()
-    assert shared.say("pause", "leader").startswith(f"{leader} (pid ")
+    assert shared.control_line("pause", "leader").startswith(f"{leader} (pid ")
     took_s = []
     for _ in range(3):
         began = time.monotonic()
@@ -111,15 +111,15 @@ def test_paused_leader_follows_after_resume(shared: Cluster):
     assert alive(row["pid"])
     other = shared.leader()
     assert other != leader
-    assert shared.say("resume", leader) == f"{leader} (pid {row['pid']}) resumed"
+    assert shared.control_line("resume", leader) == f"{leader} (pid {row['pid']}) resumed"
     eventually(f"{leader} follows", lambda: shared.status()[leader]["role"] == "follower")
-    assert shared.say("resume", leader) == f"{leader} is not paused"
+    assert shared.control_line("resume", leader) == f"{leader} is not paused"
     whole(shared)
 
 
 def test_restart_starts_new_process(shared: Cluster):
     before = shared.status()["n2"]
-    assert shared.say("restart", "n2").startswith("n2 restarted (pid ")
+    assert shared.control_line("restart", "n2").startswith("n2 restarted (pid ")
     after = shared.status()["n2"]
     assert after["pid"] != before["pid"]
     assert not alive(before["pid"])
@@ -176,7 +176,7 @@ def test_logs_show_one_node_or_all(shared: Cluster):
     assert {head.split()[0] for head in heads} == {"n1", "n2", "n3"}
     times = [line.partition(" | ")[2][:24] for line in merged if line.partition(" | ")[2].startswith("20")]
     assert times == sorted(times)
-    shared.say("restart", "n3")
+    shared.control_line("restart", "n3")
     assert "command: restart n3" in shared.run("cluster", "logs", "supervisor").stdout
     assert "n9: no such node" in shared.run("cluster", "logs", "n9", code=2).stderr
 
@@ -192,7 +192,7 @@ def test_logs_follow_until_ctrl_c(shared: Cluster):
     try:
         assert following.stdout is not None
         last = following.stdout.readline()  # From now on, it follows. The test's own time limit bounds the waits.
-        shared.say("restart", "n3")
+        shared.control_line("restart", "n3")
         line = following.stdout.readline()
         assert " n3 " in line and line != last
         following.send_signal(2)

@@ -36,7 +36,7 @@ def record_data(cluster: Cluster, before: Path, archive: Path) -> None:
     cluster.run("kv", "put", "last", archive.name)
     (cluster.directory / "backup.snap").unlink()
     cluster.run("snapshot", "save", str(cluster.directory / "backup.snap"))
-    cluster.end_whole(3)
+    cluster.stop_and_check(3)
     with tarfile.open(archive, "x:xz", preset=9 | lzma.PRESET_EXTREME) as files:
         for name in KEPT:
             files.add(cluster.directory / name, name)

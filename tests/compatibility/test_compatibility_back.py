@@ -20,13 +20,13 @@ def test_cluster_goes_back_with_its_data_until_its_last_node_is_upgraded():
         install_over(code)
         for node in NODES[:2]:
             cluster.control("restart", node)
-            cluster.whole(3)
+            cluster.await_leader(3)
         cluster.run("leader", "--transfer", NODES[0])
         cluster.run("kv", "put", "a", "new")
         cluster.control("down")
         swap_back(code)
         cluster.up("--wait", nodes=3)
-        cluster.whole(3)
+        cluster.await_leader(3)
         assert __version__ not in {each["version"] for each in cluster.reports().values()}
         assert cluster.run("kv", "get", "a").stdout.strip() == "new"
 
@@ -62,7 +62,9 @@ def test_job_runs_through_a_rolling_upgrade_and_that_of_the_supervisor():
 
         def runs_the_job():
             eventually("the verdict is OK", lambda: not cluster.run("status", "--strict", code=None).returncode)
-            eventually("the job of this term", lambda: runs.read_text().split()[-1] == str(cluster.whole(3).term))
+            eventually(
+                "the job of this term", lambda: runs.read_text().split()[-1] == str(cluster.await_leader(3).term)
+            )
 
         cluster.control("down")
         cluster.up("--wait", *job, nodes=3)
@@ -70,7 +72,7 @@ def test_job_runs_through_a_rolling_upgrade_and_that_of_the_supervisor():
         for node in NODES[:3]:
             cluster.control("restart", node)
             runs_the_job()
-            cluster.transfer(cluster.whole(3))
+            cluster.transfer(cluster.await_leader(3))
             runs_the_job()
         cluster.control("down")
         cluster.up("--wait", nodes=3)

@@ -52,7 +52,7 @@ def test_data_directory_opens(old: Cluster) -> None:
     history = json.loads(said(old, "escort", "history", "--json"))
     assert [(step["leader"], step["move"]) for step in history] == [("n1", [3, -1])]
     assert {row["node"] for row in json.loads(said(old, "leaders", "--json"))} >= {"n1", "n2"}
-    old.end_whole(3)
+    old.stop_and_check(3)
 
 
 @pytest.mark.processes

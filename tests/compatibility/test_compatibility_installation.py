@@ -79,7 +79,7 @@ def kill(cluster: Cluster, column: str) -> None:
     old = cluster.status()["n1"][column]
     os.kill(old, signal.SIGKILL)
     eventually(f"there is a new {column}", lambda: cluster.status()["n1"][column] not in (None, old))
-    cluster.whole(1)
+    cluster.await_leader(1)
 
 
 def reload(cluster: Cluster) -> None:

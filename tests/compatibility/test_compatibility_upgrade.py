@@ -68,7 +68,7 @@ def test_installing_over_a_running_version(commit: str) -> None:
         scripts = len(led(cluster))
         cluster.control("kill", "leader")  # The supervisor is still the old one.
         eventually("the script has failed over", lambda: led(cluster)[scripts:])
-        cluster.whole(3)
+        cluster.await_leader(3)
         cluster.remember()
         writer.finish()
         cluster.run("cluster", "down")

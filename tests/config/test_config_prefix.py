@@ -31,4 +31,4 @@ def test_start_in_the_background_prints_the_note_once(line):
         cluster.environment[LOWER] = "900"
         done = cluster.run(*line.format(free_ports_in_a_row(4)).split())
         assert (done.stdout + done.stderr).count(f"write ZRAFT_{LOWER}") == 1
-        cluster.say("down")
+        cluster.control_line("down")

@@ -110,7 +110,7 @@ class ClusterWithGateways:
     def keep(self, stream: Any) -> Any:
         return self.ending.enter_context(closing(stream))
 
-    def whole(self) -> Elected:
+    def await_leader(self) -> Elected:
         """Wait until all nodes follow one leader."""
 
         def agreed() -> Elected | None:

@@ -52,7 +52,7 @@ def clusters():
 @pytest.fixture
 def rig(clusters):
     with with_gateways(clusters) as made:
-        made.whole()
+        made.await_leader()
         yield made
 
 
@@ -83,9 +83,9 @@ def test_histories_are_linearizable_and_watches_resume_while_processes_are_kille
                 calling.enter_context(Worker(client.step))
             for turn in range(ROUNDS):
                 goes_on()
-                rig.kill(rig.whole().leader)
+                rig.kill(rig.await_leader().leader)
                 kill_gateway(2 * turn % 3)
-                leader = rig.whole().leader
+                leader = rig.await_leader().leader
                 rig.kill(next(node for node in rig.nodes if node != leader))
                 kill_gateway((2 * turn + 1) % 3)
             goes_on()
@@ -163,7 +163,7 @@ def test_progress_is_not_told_to_a_watch_that_begins_later(rig):
 
 def test_without_quorum_only_what_needs_a_leader_fails(rig):
     """The gateway's own node has led. Another gateway begins and ends in that time, with calls that wait."""
-    own = rig.whole()
+    own = rig.await_leader()
     others = [node for node in rig.nodes if node != own.leader]
     gateway, ended = rig.gateway(own.leader, timeout_s=2), rig.gateway(own.leader)
     callers, patient = [rig.caller(each, gateway) for each in ENCODINGS], rig.caller(Json, ended)
@@ -177,8 +177,8 @@ def test_without_quorum_only_what_needs_a_leader_fails(rig):
 
     with ExitStack() as mending:
         for node in others:
-            rig.clusters.say("stop", node)
-            mending.callback(rig.clusters.say, "start", node)
+            rig.clusters.control_line("stop", node)
+            mending.callback(rig.clusters.control_line, "start", node)
         waiting += [rig.keep(unread(rig.caller(each, ended), "kv/put", {"key": b64("/lost")})) for each in ENCODINGS]
         calls = [("kv/range", key), ("kv/put", {"key": b64("/lost")}), ("lease/keepalive", {"ID": lease})]
         failing = [rig.keep(unread(caller, *call)) for caller in callers for call in calls]
@@ -195,7 +195,7 @@ def test_without_quorum_only_what_needs_a_leader_fails(rig):
         ended.end_quietly()
         assert [ending_of(each) for each in waiting] == [STOPPED] * 3
 
-    rig.whole()
+    rig.await_leader()
     rig.wait_for(gateway)
     plain += [rig.keep(rig.caller(each, gateway, hasleader="true").watch(**key)) for each in ENCODINGS]
     revision = callers[0].put("/quorum", "after")
@@ -206,13 +206,13 @@ def test_without_quorum_only_what_needs_a_leader_fails(rig):
 
 def test_without_quorum_a_fresh_gateway_refuses_hasleader_at_once_and_serves_watches(rig, prefix):
     """Its time limit is longer than that of the calls."""
-    own = rig.whole().leader
+    own = rig.await_leader().leader
     with Zraft(rig.config, timeout_s=PATIENCE_S) as client:
         before = client.kv.put(prefix, b"")
     with ExitStack() as mending:
         for node in {*rig.nodes} - {own}:
-            rig.clusters.say("stop", node)
-            mending.callback(rig.clusters.say, "start", node)
+            rig.clusters.control_line("stop", node)
+            mending.callback(rig.clusters.control_line, "start", node)
         gateway = rig.gateway(own, timeout_s=2 * PATIENCE_S)
         for strict in (rig.caller(each, gateway, hasleader="true") for each in ENCODINGS):
             for path, body in [("kv/put", {"key": b64(prefix)}), ("kv/range", under(prefix)), ("watch", create())]:
@@ -227,7 +227,7 @@ def test_without_quorum_a_fresh_gateway_refuses_hasleader_at_once_and_serves_wat
 
 
 def test_health_of_grpc_follows_the_node_and_the_quorum(rig):
-    own = rig.whole().leader
+    own = rig.await_leader().leader
     channel = rig.caller(Grpc, rig.gateway(own, timeout_s=2)).channel
     check, watch = (
         channel.unary_unary("/grpc.health.v1.Health/Check"),
@@ -240,14 +240,14 @@ def test_health_of_grpc_follows_the_node_and_the_quorum(rig):
     with ExitStack() as mending:
         for node in sorted(rig.nodes, key=own.__eq__):
             assert check(b"") == SERVING
-            rig.clusters.say("stop", node)
-            mending.callback(rig.clusters.say, "start", node)
+            rig.clusters.control_line("stop", node)
+            mending.callback(rig.clusters.control_line, "start", node)
         assert next(alive) == next(ready) == NOT_SERVING
     assert next(alive) == next(ready) == SERVING
 
 
 def test_keep_alive_watch_and_waiting_lock_outlast_the_leader(rig):
-    before = rig.whole()
+    before = rig.await_leader()
     gateway = rig.gateway(before.leader)
     callers = [rig.caller(each, gateway, hasleader="true") for each in ENCODINGS]
     caller, name = callers[0], {"name": b64("/outlast-lock")}

@@ -133,9 +133,9 @@ def test_many_watches_and_clients_cause_no_election_and_memory_stays_flat():
             return gateway.blocks() - blocks
 
     with running(3) as three, with_gateways(three) as rig:
-        before, gateway = rig.whole(), rig.gateway()
+        before, gateway = rig.await_leader(), rig.gateway()
         kept = asyncio.run(run(gateway))
-        after = rig.whole()
+        after = rig.await_leader()
         gateway.end_quietly()
     figures(
         "etcd: load",

@@ -156,7 +156,7 @@ def test_exactly_one_machine_has_address(street: Street) -> None:
 
         first = clusters.leader()
         eventually("the leader has the address", lambda: holders() == [first])
-        clusters.say("kill", first)
+        clusters.control_line("kill", first)
         (second,) = eventually("another has it", lambda: holders() not in ([], [first]) and holders())
         assert second != first
         eventually("the neighbour finds it there", lambda: street.ask() == second)

@@ -212,7 +212,7 @@ def test_nginx_follows_leader_of_real_cluster(site: Site):
     clusters = Cluster.at(site.place)
     watch = None
     try:
-        clusters.say("up", "--nodes", "3", "--detach")
+        clusters.control_line("up", "--nodes", "3", "--detach")
         clusters.remember()
         watch = subprocess.Popen(
             [*ZRAFT, "leader", "--watch", "--", str(EXAMPLE / "follow-leader")],
@@ -226,22 +226,22 @@ def test_nginx_follows_leader_of_real_cluster(site: Site):
         second = next(name for name in NODES if name != first)
         clusters.run("leader", "--transfer", second)
         site.answers(second)
-        clusters.say("kill", second)
+        clusters.control_line("kill", second)
         eventually("requests reach the leader's service", lambda: site.answer() == led_by(clusters))
         third = led_by(clusters)
-        clusters.say("pause", str(third))
+        clusters.control_line("pause", str(third))
         eventually(
             "requests reach the next one's",
             lambda: third != led_by(clusters) is not None and site.answer() == led_by(clusters),
         )
-        clusters.say("resume", str(third))
+        clusters.control_line("resume", str(third))
         assert re.search(rf"# term \d+, leader {led_by(clusters)}\n", site.upstream.read_text())
     finally:
         if watch is not None:
             watch.send_signal(signal.SIGINT)
             assert watch.wait(PATIENCE_S) == 130
         clusters.remember()
-        clusters.say("down")
+        clusters.control_line("down")
         clusters.destroy()
 
 
@@ -268,7 +268,7 @@ def test_demo_follows_the_leader_and_cleans_up() -> None:
                 return answered.read().decode()
             return None
 
-        cluster.say("up", "--nodes", "3", "--detach")
+        cluster.control_line("up", "--nodes", "3", "--detach")
         variables = cluster.environment | {"PATH": f"{Path(sys.executable).parent}:{os.defpath}"}
         with subprocess.Popen([copy / "demo"], cwd=cluster.place, env=variables, process_group=0) as demo:
             try:
@@ -278,4 +278,4 @@ def test_demo_follows_the_leader_and_cleans_up() -> None:
             finally:
                 os.killpg(demo.pid, signal.SIGINT)
         eventually("nginx has ended", lambda: answer() is None)
-        cluster.say("down")
+        cluster.control_line("down")

@@ -96,7 +96,7 @@ def test_exactly_one_machine_runs_primary() -> None:
         second = next(node for node in state() if node != first)
         clusters.run("leader", "--transfer", second)
         eventually("the new leader is the primary", lambda: primary_at(second))
-        clusters.say("kill", second)
+        clusters.control_line("kill", second)
         eventually("another is the primary", lambda: any(primary_at(node) for node in state() if node != second))
         running = ["running"] * 3
         eventually("the killed node is back", lambda: [row["state"] for row in clusters.status().values()] == running)

@@ -44,7 +44,7 @@ def test_job_moves_with_leader_and_runs_once() -> None:
         clusters.ready("--nodes", "3")
         for count in (1, 2, 3):
             eventually("the job runs once more", lambda count=count: len(lines()) == count)
-            clusters.say("kill", lines()[-1].split()[0])
+            clusters.control_line("kill", lines()[-1].split()[0])
         eventually("the job runs once more", lambda: len(lines()) == 4)
         nodes, tokens, words = zip(*(line.split() for line in lines()), strict=True)
         assert set(nodes) <= {"n1", "n2", "n3"} and set(words) == {"--all"}

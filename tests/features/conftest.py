@@ -35,4 +35,4 @@ def app() -> Iterator[Cluster]:
         )
         made.remember()
         yield made
-        made.end_whole(3)
+        made.stop_and_check(3)

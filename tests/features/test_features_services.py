@@ -145,12 +145,12 @@ def test_monitor_keeps_row_of_stopped_node(app: Cluster) -> None:
     monitor = Process(cwd=app.place, terminal=(100, 30), XDG_RUNTIME_DIR=str(app.place))
     try:
         monitor.until(lambda text: all(name in text for name in NODES) and "leader" in text, "the table")
-        app.say("stop", down)
+        app.control_line("stop", down)
         monitor.text = ""
         monitor.until(lambda text: re.search(rf"{down} +(\x1b\S*)?stopped", text) is not None, "its row")
         assert down in app.run("monitor", "--once").stdout
     finally:
-        app.say("start", down)
+        app.control_line("start", down)
         monitor.end()
         monitor.close()
     assert app.leader() in NODES
@@ -166,7 +166,7 @@ def test_three_nodes_obey_cluster_commands(app: Cluster) -> None:
         ("stop", "stopped"),
         ("start", "started"),
     ):
-        assert says in app.say(verb, other)
+        assert says in app.control_line(verb, other)
         if verb == "kill":
             eventually("it is started again", lambda: app.status()[other]["role"] == "follower")
     assert app.leader() in NODES
@@ -177,7 +177,7 @@ def test_log_entries_are_kept(app: Cluster) -> None:
     app.run("kv", "put", "kept", "1")
     name = next(name for name in NODES if name != leader(app))
     before = _log(app, name)
-    app.say("kill", name)
+    app.control_line("kill", name)
     eventually("it is back", lambda: app.status()[name]["role"] == "follower")
     assert before <= _log(app, name)
 

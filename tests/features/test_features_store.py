@@ -96,7 +96,7 @@ def test_distdict_retries_when_leader_dies(app: Cluster) -> None:
     with Client(app.directory / "cluster.yaml", timeout_s=15) as client:
         data = DistDict(client, prefix="retry/")
         data["count"] = 0
-        app.say("kill", "leader")
+        app.control_line("kill", "leader")
         data["count"] = 1
         assert data["count"] == 1
     app.leader()

@@ -12,10 +12,10 @@ from tests.gateway.gateway_rig import Gateway
 def cluster() -> Iterator[Cluster]:
     """Yield a cluster of three nodes for all tests; it stays as it is."""
     with temporary_cluster("zg") as made:
-        made.say("up", "--nodes", "3", "--detach")
+        made.control_line("up", "--nodes", "3", "--detach")
         made.remember()
         yield made
-        made.end_whole(3)
+        made.stop_and_check(3)
 
 
 @pytest.fixture(scope="package")

@@ -32,7 +32,7 @@ def ask(gateway: Gateway, method: str, path: str, body: bytes | None = None, **h
 def site_of(nodes: int, **environment: str) -> Iterator[Site]:
     with temporary_cluster("zd") as clusters:
         clusters.environment |= environment
-        clusters.say("up", "--nodes", str(nodes), "--detach")
+        clusters.control_line("up", "--nodes", str(nodes), "--detach")
         clusters.remember()
         gateway = Gateway(clusters)
         clusters.pids.add(gateway.process.pid)

@@ -50,14 +50,14 @@ def opened(browser: Browser, gateway: Gateway) -> Tab:
 
 
 def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Cluster) -> None:
-    harmed.say("up", "--nodes", "3", "--detach")
+    harmed.control_line("up", "--nodes", "3", "--detach")
     harmed.remember()
     gateway = Gateway(harmed)
     tab = opened(browser, gateway)
     with Stream(gateway) as stream:
         before = stream.until("a leader", leader_of)
         tab.run(WATCH)
-        harmed.say("kill", "leader")
+        harmed.control_line("kill", "leader")
         after = stream.until("a new leader", lambda scene: leader_of(scene) not in (None, before) and leader_of(scene))
         stream.until("its election", lambda scene: scene["elections"][-1]["leader"] == after)
         elected_ms = stream.scene["elections"][-1]["at_ms"]
@@ -65,19 +65,19 @@ def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Cluster
     assert tab.run(f"window.shown.{after}") - elected_ms < 1_000
     tab.until("#elections", f"{before} was killed")
     tab.until("#level", "OK")
-    harmed.say("isolate", after)
+    harmed.control_line("isolate", after)
     tab.until("#advice", f"{after} is partitioned by fault injection")
     tab.until("#nodes", "ISOLATED")
     assert tab.run("getComputedStyle(document.querySelector('#nodes td:last-child')).whiteSpace") == "nowrap"
     assert tab.run("document.querySelectorAll('#links .cut').length") == 2
-    harmed.say("heal")
+    harmed.control_line("heal")
     tab.until("#level", "OK")
     assert gateway.end() == 0
     tab.until("#level", "NO CONNECTION")
     again = Gateway(harmed, "--listen", f"{gateway.host}:{gateway.port}")
     tab.until("#level", "OK")
     assert again.end() == 0
-    harmed.end_whole(3)
+    harmed.stop_and_check(3)
 
 
 def test_card_shows_the_job_as_text_without_scrolling(browser: Browser, harmed: Cluster, tmp_path: Path) -> None:
@@ -106,7 +106,7 @@ def test_card_shows_the_job_as_text_without_scrolling(browser: Browser, harmed: 
     public = Gateway(harmed, "--insecure", "--listen", f"{gateway.host}:{gateway.port}")
     tab.until("#command", "sh (arguments not shown)")
     assert public.end() == 0
-    harmed.say("down")
+    harmed.control_line("down")
 
 
 def test_failed_script_is_shown_as_text(browser: Browser, harmed: Cluster) -> None:
@@ -123,4 +123,4 @@ def test_failed_script_is_shown_as_text(browser: Browser, harmed: Cluster) -> No
     assert tab.run("document.querySelectorAll('img, i').length") == 0
     assert "owned" not in tab.run("document.title")
     assert gateway.end() == 0
-    harmed.say("down")
+    harmed.control_line("down")

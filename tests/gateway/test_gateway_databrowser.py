@@ -278,14 +278,14 @@ def test_view_says_that_there_is_no_leader_and_goes_on(browser: Browser, site: S
         tab.until("#keys", "user 1")
         assert tab.text("#leaderless") == ""
         for node in ("n1", "n2"):
-            clusters.say("stop", node)
+            clusters.control_line("stop", node)
         tab.until("#level", "NO LEADER")
         tab.until("#leaderless", "There is no leader")
         assert "user 1" in tab.text("#keys")
         if pictures := os.environ.get("ZRAFT_PICTURES"):
             tab.photograph(Path(pictures) / "no-leader.png")
         for node in ("n1", "n2"):
-            clusters.say("start", node)
+            clusters.control_line("start", node)
         clusters.remember()
         site.client.kv.put("users/000001", b"back again")
         tab.until("#keys", "back again")
@@ -297,7 +297,7 @@ def test_requests_without_a_leader_are_answered() -> None:
     asked = [("GET", "/kv/a"), ("PUT", "/kv/a"), ("DELETE", "/kv/a"), ("GET", "/data/keys"), ("GET", "/data/locks")]
     with site_of(3) as small, ThreadPoolExecutor(len(asked)) as threads:
         for node in ("n1", "n2"):
-            small.gateway.clusters.say("stop", node)
+            small.gateway.clusters.control_line("stop", node)
         answers = [*threads.map(lambda each: small.gateway.ask(*each), asked)]
         assert [(each.code, [*each.json]) for each in answers] == [(503, ["error"])] * len(asked)
         eventually("the rate is unknown", lambda: small.gateway.get("/data/writes").code == 503)

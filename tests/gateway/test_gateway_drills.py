@@ -15,13 +15,13 @@ pytestmark = pytest.mark.processes
 def harmed() -> Iterator[Gateway]:
     """Yield the gateway of a cluster that tests may harm; each test leaves it whole."""
     with temporary_cluster("zh") as clusters:
-        clusters.say("up", "--nodes", "3", "--detach")
+        clusters.control_line("up", "--nodes", "3", "--detach")
         clusters.remember()
         gateway = Gateway(clusters)
         yield gateway
         assert gateway.end() == 0
         clusters.remember()
-        clusters.end_whole(3)
+        clusters.stop_and_check(3)
 
 
 def state_of(name: str, scene: dict) -> str:

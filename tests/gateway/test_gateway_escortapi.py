@@ -166,7 +166,7 @@ def test_unclear_address_is_refused() -> None:
 def alone() -> Iterator[Gateway]:
     """Yield a gateway of a cluster in which only one of three nodes runs."""
     with temporary_cluster("za") as made:
-        made.say("up", "--nodes", "3", "--detach")
+        made.control_line("up", "--nodes", "3", "--detach")
         made.remember()
         made.leader()
         gateway = Gateway(made)
@@ -184,7 +184,7 @@ def places_of(gateway: Gateway) -> list[Any]:
 
 def stop_all_but_one(clusters: Cluster) -> None:
     for node in NODES[1:]:
-        clusters.say("stop", node)
+        clusters.control_line("stop", node)
 
 
 def timed(gateway: Gateway, method: str, path: str, body: Any = None) -> tuple[int, Any]:

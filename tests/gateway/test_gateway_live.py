@@ -148,18 +148,18 @@ def fresh() -> Iterator[Cluster]:
 @pytest.mark.long
 def test_stream_goes_on_with_a_new_cluster(fresh: Cluster) -> None:
     """``zraft cluster up --fresh`` puts another cluster into the place of the one that the page shows."""
-    fresh.say("up", "--nodes", "1", "--detach")
+    fresh.control_line("up", "--nodes", "1", "--detach")
     fresh.remember()
     gateway = Gateway(fresh)
     with Stream(gateway) as stream:
         stream.until("a leader", leader_of)
-        fresh.say("down")
+        fresh.control_line("down")
         stream.until("no leader", lambda scene: scene["verdict"]["level"] == "NO LEADER")
         fresh.run("cluster", "up", "--nodes", "3", "--detach", "--fresh", "--yes")
         fresh.remember()
         stream.until("the new nodes", lambda scene: leader_of(scene) and len(scene["nodes"]) == 3)
     assert gateway.end() == 0
-    fresh.say("down")
+    fresh.control_line("down")
 
 
 @pytest.mark.processes

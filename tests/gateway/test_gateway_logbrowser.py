@@ -24,7 +24,7 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
 
 def test_tutorial_by_clicks_in_one_window():
     with temporary_cluster("zl") as cluster, browsing() as browser:
-        cluster.say("up", "--nodes", "5", "--detach")
+        cluster.control_line("up", "--nodes", "5", "--detach")
         gateway = Gateway(cluster)
         tab = browser.open(gateway.url, width=1366, height=768)
         leader, index = cut_off_while_writing(tab, cluster)
@@ -55,7 +55,7 @@ def test_tutorial_by_clicks_in_one_window():
 
 def test_keyboard_pauses_a_node_and_disabled_faults_have_no_controls():
     with temporary_cluster("zl") as cluster, browsing() as browser:
-        cluster.say("up", "--nodes", "1", "--detach")
+        cluster.control_line("up", "--nodes", "1", "--detach")
         gateway = Gateway(cluster)
         tab = browser.open(gateway.url)
         tab.until("#choice", "Select a node")

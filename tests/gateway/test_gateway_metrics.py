@@ -84,15 +84,15 @@ def test_every_gateway_tells_which_voters_answer() -> None:
         return "".join(re.findall(r'^zraft_voter_up{voter="n."} (.)', gateway.get("/metrics").text, re.MULTILINE))
 
     with temporary_cluster("zm") as harmed:
-        harmed.say("up", "--nodes", "3", "--detach")
+        harmed.control_line("up", "--nodes", "3", "--detach")
         harmed.remember()
         gateway = Gateway(harmed, "--node", "n3")
         try:
             eventually("all answer", lambda: up(gateway) == "111")
-            harmed.say("pause", "n3")
+            harmed.control_line("pause", "n3")
             eventually("its own node is missing", lambda: up(gateway) == "110")
-            harmed.say("resume", "n3")
-            harmed.say("down")
+            harmed.control_line("resume", "n3")
+            harmed.control_line("down")
             eventually("all are missing", lambda: up(gateway) == "000")
         finally:
             assert gateway.end() == 0

@@ -44,7 +44,7 @@ def test_version_names_zraft_and_the_api_of_etcd(gateway: Gateway) -> None:
 def minority() -> Iterator[Cluster]:
     """Yield a cluster of three nodes of which only n1 runs."""
     with temporary_cluster("zp") as made:
-        made.say("up", "--nodes", "3", "--detach")
+        made.control_line("up", "--nodes", "3", "--detach")
         made.remember()
         made.leader()
         for node in ("n2", "n3"):

@@ -67,14 +67,14 @@ def test_page_connects_through_an_unknown_proxy(browser: Browser, gateway: Gatew
 def test_page_acts_and_updates_through_the_advertised_proxy(browser: Browser, tmp_path: Path) -> None:
     port = free_port()
     with temporary_cluster("zp") as harmed:
-        harmed.say("up", "--nodes", "3", "--detach")
+        harmed.control_line("up", "--nodes", "3", "--detach")
         harmed.remember()
         gateway = Gateway(harmed, "--advertise", f"http://{NAME}:{port}")
         try:
             with proxying(tmp_path, port, gateway.url):
                 tab = browser.open(f"http://{NAME}:{port}/")
                 tab.until("#level", "OK")
-                harmed.say("isolate", "n3")
+                harmed.control_line("isolate", "n3")
                 tab.until("#nodes", "ISOLATED")
                 tab.look(1366, 768)
                 do(tab, "n3", "reconnect")

@@ -22,9 +22,9 @@ DEMOS = ["catalog", "nodes, elections and escort"]
 @pytest.fixture
 def own():
     with temporary_cluster("zs") as made:
-        made.say("up", "--nodes", "1", "--detach")
+        made.control_line("up", "--nodes", "1", "--detach")
         yield made
-        made.say("down")
+        made.control_line("down")
 
 
 @pytest.fixture

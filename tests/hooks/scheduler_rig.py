@@ -40,18 +40,18 @@ class Hooks(HookScheduler):
 
     now_ms = 0.0
 
-    def see(self, standing: NodeRole) -> list[dict[str, Any]]:
-        """Observe, now."""
+    def observe_now(self, standing: NodeRole) -> list[dict[str, Any]]:
+        """Let the scheduler observe a role at the present time."""
         return self.observe(standing, self.now_ms)
 
-    def hear(self, **report: Any) -> HookEvent | None:
-        """Take a report, now."""
+    def report_now(self, **report: Any) -> HookEvent | None:
+        """Give the scheduler a report of the guard at the present time."""
         return self.reported(guard_report(report), self.now_ms)
 
     def ended(self, seq: int, exit_code: int | None = 0, reason: str = "exit") -> None:
         """Hear that a run has ended."""
         signal = 15 if exit_code is None else None
-        assert self.hear(
+        assert self.report_now(
             kind="ended", seq=seq, exit_code=exit_code, signal=signal, duration_ms=1, reason=reason, late_ms=0
         )
 
@@ -90,7 +90,7 @@ def told(orders: list[dict[str, Any]]) -> list[str]:
 
 
 def history(hooks: Hooks, *standings: NodeRole) -> list[str]:
-    return [word for standing in standings for word in told(hooks.see(standing))]
+    return [word for standing in standings for word in told(hooks.observe_now(standing))]
 
 
 def cleaned(hooks: Hooks) -> Hooks:
@@ -104,20 +104,20 @@ def serving(**changed):
     """Return a scheduler whose service has started, as run 2."""
     hooks = cleaned(scheduler(BOTH | {"leader": Program(("/job",), mode=Mode.SERVICE, **changed)}))
     assert history(hooks, established(1)) == ["leader@1 election"]
-    hooks.hear(kind="started", seq=2, pid=1)
+    hooks.report_now(kind="started", seq=2, pid=1)
     return hooks
 
 
 def exits(hooks, seq, after_ms, code=0, reason="exit"):
     hooks.now_ms += after_ms
-    hooks.hear(kind="ended", seq=seq, exit_code=code, signal=None, duration_ms=after_ms, reason=reason)
+    hooks.report_now(kind="ended", seq=seq, exit_code=code, signal=None, duration_ms=after_ms, reason=reason)
 
 
 def restart(hooks):
     """Check that the service starts again, and nothing else does; return the number of its run."""
-    (order,) = hooks.see(established(1))
+    (order,) = hooks.observe_now(established(1))
     assert told([order]) == ["leader@1 restart"]
-    hooks.hear(kind="started", seq=order["seq"], pid=1)
+    hooks.report_now(kind="started", seq=order["seq"], pid=1)
     return order["seq"]
 
 

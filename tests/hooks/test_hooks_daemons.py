@@ -51,15 +51,15 @@ def test_other_leftovers_are_ended_at_the_timeout(guard, event, code):
 
 def launched():
     hooks = cleaned(scheduler(BOTH | {"leader": Program(("/start",), TIMEOUT_MS, Mode.ONESHOT)}))
-    hooks.see(established(1))
-    hooks.hear(kind="started", seq=2, pid=1)
+    hooks.observe_now(established(1))
+    hooks.report_now(kind="started", seq=2, pid=1)
     return hooks
 
 
 @pytest.mark.parametrize(("lasts_ms", "is_lost"), [(TIMEOUT_MS - 1, False), (TIMEOUT_MS, True)])
 def test_processes_count_as_lost_only_if_they_outlived_the_timeout(lasts_ms, is_lost):
     hooks = launched()
-    hooks.hear(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
+    hooks.report_now(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
     assert not hooks.leader_hook.leftovers.warning
     hooks.now_ms += lasts_ms
     hooks.ended(2)
@@ -70,9 +70,9 @@ def test_processes_count_as_lost_only_if_they_outlived_the_timeout(lasts_ms, is_
 
 def test_daemon_that_a_handover_ends_is_not_lost():
     hooks = launched()
-    hooks.hear(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
+    hooks.report_now(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
     hooks.now_ms += 10 * TIMEOUT_MS
-    hooks.see(following(2))
+    hooks.observe_now(following(2))
     hooks.ended(2, 0, "replaced")
     assert not hooks.leader_hook.has_lost_processes
 

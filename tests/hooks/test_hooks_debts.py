@@ -35,18 +35,18 @@ class Node:
         self.term = 0
 
     def _run(self, order, snapshot, code):
-        self.events.append(self.hooks.hear(kind="started", seq=order["seq"], pid=1, links=snapshot))
+        self.events.append(self.hooks.report_now(kind="started", seq=order["seq"], pid=1, links=snapshot))
         end = {"exit_code": code, "signal": None, "duration_ms": 1, "reason": "exit"}
-        self.events.append(self.hooks.hear(kind="ended", seq=order["seq"], **end))
+        self.events.append(self.hooks.report_now(kind="ended", seq=order["seq"], **end))
 
     def start(self, release, code=0):
         self.term += 1
-        self._run(self.hooks.see(established(self.term))[0], links(release), code)
+        self._run(self.hooks.observe_now(established(self.term))[0], links(release), code)
 
     def clean(self, code=0):
         """Run the cleanup that is due, and return its links; None if none is due."""
         self.hooks.now_ms += 60_000
-        for order in self.hooks.see(following(self.term)):
+        for order in self.hooks.observe_now(following(self.term)):
             snapshot = order["env"].get(SNAPSHOT, "")
             self._run(order, snapshot, code)
             return snapshot
@@ -131,10 +131,10 @@ def test_bundled_follower_script_undoes_no_start_script(start):
 
 def test_job_without_a_follower_script_reports_its_unfinished_run():
     hooks = scheduler({"leader": Program(("/job",), mode=Mode.SERVICE)})
-    (order,) = hooks.see(established(1))
+    (order,) = hooks.observe_now(established(1))
     assert TAKE_SNAPSHOT not in order["env"]
-    hooks.hear(kind="started", seq=order["seq"], pid=1)
-    hooks.see(following(2))
+    hooks.report_now(kind="started", seq=order["seq"], pid=1)
+    hooks.observe_now(following(2))
     assert hooks.node_condition.condition(CheckResult(), 1, is_drained=False).has_unfinished_run
     hooks.ended(order["seq"], None, "end")
     assert not hooks.node_condition.condition(CheckResult(), 1, is_drained=False).has_unfinished_run
@@ -175,8 +175,8 @@ def test_place_to_repair_is_the_file_that_the_cleanup_runs(cwd, argv, file, plac
 
 def test_leader_hook_without_a_mode_leaves_a_service_only_once_it_has_exited():
     hooks = cleaned(scheduler({"leader": Program(("/lead",), is_mode_given=False), "follower": STOP}))
-    (order,) = hooks.see(established(1))
-    hooks.hear(kind="started", seq=order["seq"], pid=1)
+    (order,) = hooks.observe_now(established(1))
+    hooks.report_now(kind="started", seq=order["seq"], pid=1)
     assert [each.is_lasting for each in hooks.cleanups.debts.owed] == [False]
     hooks.ended(order["seq"])
     assert [each.is_lasting for each in hooks.cleanups.debts.owed] == [True]

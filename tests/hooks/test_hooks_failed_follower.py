@@ -14,18 +14,18 @@ def former_leader(programs=BOTH, exit_code=1):
     hooks = scheduler(programs)
     history(hooks, following(0))
     hooks.ended(1)
-    (lead,) = hooks.see(established(1))
-    hooks.hear(kind="started", seq=lead["seq"], pid=1)
+    (lead,) = hooks.observe_now(established(1))
+    hooks.report_now(kind="started", seq=lead["seq"], pid=1)
     hooks.ended(lead["seq"])
-    (follow,) = hooks.see(following(2, "n2", "transfer"))
-    hooks.hear(kind="output", seq=follow["seq"], line="no such process")
+    (follow,) = hooks.observe_now(following(2, "n2", "transfer"))
+    hooks.report_now(kind="output", seq=follow["seq"], line="no such process")
     hooks.ended(follow["seq"], exit_code)
     return hooks
 
 
 def retry_of(hooks):
     hooks.now_ms += 1_000
-    (order,) = hooks.see(following(2, "n2"))
+    (order,) = hooks.observe_now(following(2, "n2"))
     return order
 
 
@@ -33,27 +33,27 @@ def test_last_line_stays_until_a_retry_succeeds():
     hooks = former_leader()
     retry = retry_of(hooks)
     assert hooks.role_hooks.cleanup_output == "no such process"
-    hooks.hear(kind="output", seq=retry["seq"], line="stopped")
+    hooks.report_now(kind="output", seq=retry["seq"], line="stopped")
     hooks.ended(retry["seq"])
     assert hooks.role_hooks.cleanup_output == ""
 
 
 def test_last_line_is_forgotten_when_the_job_starts_again():
     hooks = former_leader()
-    (lead,) = hooks.see(established(3))
-    hooks.hear(kind="started", seq=lead["seq"], pid=1)
+    (lead,) = hooks.observe_now(established(3))
+    hooks.report_now(kind="started", seq=lead["seq"], pid=1)
     assert hooks.role_hooks.cleanup_output == ""
 
 
 def test_waiting_retry_runs_at_shutdown_like_any_retry():
     hooks = former_leader()
-    assert hooks.see(following(2, "n2")) == []
+    assert hooks.observe_now(following(2, "n2")) == []
     (order,) = hooks.stop(STOPPING)
     assert order == retry_of(former_leader())
     assert (order["env"]["ZRAFT_REASON"], order["env"]["ZRAFT_PREV_ROLE"]) == ("transfer", "leader")
     hooks.ended(order["seq"], 1)
     hooks.now_ms += 60_000
-    assert hooks.see(STOPPING) == hooks.stop(STOPPING) == []
+    assert hooks.observe_now(STOPPING) == hooks.stop(STOPPING) == []
 
 
 def test_stop_hook_runs_in_place_of_the_retry():

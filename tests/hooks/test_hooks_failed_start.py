@@ -207,13 +207,13 @@ def test_keeper_that_can_open_no_file_leaves_the_program_running(guard, tmp_path
 
 def started(**changed):
     hooks = cleaned(scheduler(BOTH | {"leader": Program(("/start",), **changed)}))
-    hooks.see(established(1))
-    hooks.hear(kind="started", seq=2, pid=1)
+    hooks.observe_now(established(1))
+    hooks.report_now(kind="started", seq=2, pid=1)
     return hooks
 
 
 def daemon_crashes(hooks):
-    hooks.hear(kind="ended", seq=2, exit_code=0, signal=None, duration_ms=1, reason="exit", daemon_crash=-9)
+    hooks.report_now(kind="ended", seq=2, exit_code=0, signal=None, duration_ms=1, reason="exit", daemon_crash=-9)
 
 
 def test_crashed_daemon_is_lost_until_a_check_passes():
@@ -228,7 +228,7 @@ def test_crashed_daemon_is_lost_until_a_check_passes():
 
 def test_crash_of_a_run_that_the_node_has_given_up_does_not_count():
     hooks = started()
-    hooks.see(following(2))
+    hooks.observe_now(following(2))
     daemon_crashes(hooks)
     assert not hooks.last_run(0).has_lost_processes
 
@@ -236,7 +236,7 @@ def test_crash_of_a_run_that_the_node_has_given_up_does_not_count():
 @pytest.mark.parametrize(("lasts_ms", "runs_follower_hook"), [(10, True), (60_000, False)])
 def test_crash_does_not_change_how_a_restart_stops_the_service(lasts_ms, runs_follower_hook):
     hooks = started(timeout_ms=60_000, is_mode_given=False)
-    hooks.hear(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
+    hooks.report_now(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
     hooks.now_ms += lasts_ms
     daemon_crashes(hooks)
     assert hooks.last_run(0).has_lost_processes
@@ -245,8 +245,8 @@ def test_crash_does_not_change_how_a_restart_stops_the_service(lasts_ms, runs_fo
 
 def test_warning_names_the_program_that_the_job_waits_for():
     hooks = scheduler()
-    hooks.see(following(0))
-    event = hooks.hear(kind="exited", seq=1, exit_code=0, signal=None, left=[7, 8], programs=["PM2"])
+    hooks.observe_now(following(0))
+    event = hooks.report_now(kind="exited", seq=1, exit_code=0, signal=None, left=[7, 8], programs=["PM2"])
     assert "process 7, 8 (PM2)" in event.line
     as_in_019 = "the follower script has exited, but left process 7, 8"
     assert hooks.leader_hook.leftovers.warning.startswith(f"{as_in_019} (PM2)")

@@ -56,14 +56,14 @@ def test_last_line_is_kept_while_the_check_fails() -> None:
 def test_leader_changed_is_repeated_after_a_restart_but_not_for_its_own_effect() -> None:
     """In patroni#3686 a standby stayed without its primary; here each run breaks replication for two checks."""
     hooks, check = scheduler(BOTH | {"leader_changed": Program(("/repoint",))}), CheckState(SETTINGS)
-    hooks.ended(hooks.see(following(1))[0]["seq"])
+    hooks.ended(hooks.observe_now(following(1))[0]["seq"])
     repointed, broken_for = [], 0
     for second in range(40):
         broken_for = 1 if second == 20 else broken_for
         run(check, hooks.node_condition.check_context, passes=not broken_for)
         broken_for = max(0, broken_for - 1)
         hooks.node_condition.check_changed(check.result)
-        for order in hooks.see(following(1, "n2")):
+        for order in hooks.observe_now(following(1, "n2")):
             hooks.ended(order["seq"])
             repointed, broken_for = [*repointed, second], 2
     assert repointed == [0, 21]
@@ -71,12 +71,12 @@ def test_leader_changed_is_repeated_after_a_restart_but_not_for_its_own_effect()
 
 def test_leader_changed_that_acts_with_a_delay_comes_to_rest_and_says_so() -> None:
     hooks, check = scheduler(BOTH | {"leader_changed": Program(("/repoint",))}), CheckState(SETTINGS)
-    hooks.ended(hooks.see(following(1))[0]["seq"])
+    hooks.ended(hooks.observe_now(following(1))[0]["seq"])
     repointed = [-100]
     for second in range(40):
         run(check, hooks.node_condition.check_context, passes=not 3 <= second - repointed[-1] < 6)
         hooks.node_condition.check_changed(check.result)
-        for order in hooks.see(following(1, "n2")):
+        for order in hooks.observe_now(following(1, "n2")):
             hooks.ended(order["seq"])
             repointed.append(second)
     assert repointed[1:] == [0, 6] and "no longer repeated" in hooks.role_hooks.following.warning
@@ -84,28 +84,28 @@ def test_leader_changed_that_acts_with_a_delay_comes_to_rest_and_says_so() -> No
 
 def test_leader_changed_that_has_failed_for_the_node_itself_is_not_blamed_under_the_next_leader() -> None:
     hooks = scheduler(BOTH | {"leader_changed": Program(("/repoint",))})
-    hooks.ended(hooks.see(following(1))[0]["seq"])
-    (order,) = hooks.see(NodeRole(Role.LEADER, 2, "n1", False, 7, "election"))
+    hooks.ended(hooks.observe_now(following(1))[0]["seq"])
+    (order,) = hooks.observe_now(NodeRole(Role.LEADER, 2, "n1", False, 7, "election"))
     assert order["event"] == "leader_changed"
     hooks.ended(order["seq"], exit_code=1)
-    hooks.see(following(3, "n2"))
+    hooks.observe_now(following(3, "n2"))
     assert not hooks.node_condition.condition(CheckResult(), 1, is_drained=False).leader_changed_failure
 
 
 def test_failed_leader_changed_is_forgotten_when_the_node_takes_the_job() -> None:
     hooks = scheduler(BOTH | {"leader_changed": Program(("/repoint",))})
-    hooks.ended(hooks.see(following(1))[0]["seq"])
-    (order,) = hooks.see(following(1, "n2"))
+    hooks.ended(hooks.observe_now(following(1))[0]["seq"])
+    (order,) = hooks.observe_now(following(1, "n2"))
     hooks.ended(order["seq"], exit_code=1)
     assert hooks.role_hooks.retries["leader_changed"].failure == "exit code 1"
-    hooks.see(established(2))
+    hooks.observe_now(established(2))
     assert not hooks.role_hooks.retries["leader_changed"].failure
 
 
 @pytest.mark.parametrize(("exit_code", "role_run"), [(0, 1), (1, 0)])
 def test_check_confirms_only_a_role_hook_that_has_succeeded(exit_code: int, role_run: int) -> None:
     hooks = scheduler()
-    hooks.ended(hooks.see(following(1))[0]["seq"], exit_code=exit_code)
+    hooks.ended(hooks.observe_now(following(1))[0]["seq"], exit_code=exit_code)
     assert hooks.node_condition.check_context.role_run == role_run
 
 

@@ -47,11 +47,11 @@ class Worker:
         self.claim = {"term": 1, "released": "00", "died": "01", "lasting": is_lasting}
         self.check = CheckState(CheckSettings(("/check",), "n1", "demo", {}, "/", 1_000, 500, 1, 3))
         self.has_check = has_check
-        for order in self.hooks.see(following(0)):
+        for order in self.hooks.observe_now(following(0)):
             self.hooks.ended(order["seq"])
 
     def start(self):
-        (order,) = self.hooks.see(established(1))
+        (order,) = self.hooks.observe_now(established(1))
         self.queue.take(order | {"office": self.claim}, self.hooks.now_ms)
         assert not self.releases()
         self.queue.start_next(self.hooks.now_ms)
@@ -60,8 +60,8 @@ class Worker:
     def run(self, times):
         for _ in range(times):
             seq = self.start()
-            self.hooks.hear(kind="started", seq=seq, pid=1)
-            self.hooks.hear(kind="output", seq=seq, stream="stdout", line="a task is done")
+            self.hooks.report_now(kind="started", seq=seq, pid=1)
+            self.hooks.report_now(kind="output", seq=seq, stream="stdout", line="a task is done")
             if self.has_check:
                 self.pass_check()
             self.hooks.leader_hook.last.judge(
@@ -142,5 +142,5 @@ def test_run_that_never_passes_earns_no_time_from_the_good_runs_before_it():
     failed = CheckResult("exit code 1", is_unproven=True, round_ms=1)
     hooks.node_condition.check_changed(failed)
     hooks.leader_hook.last.judge(failed, 1, hooks.now_ms)
-    hooks.see(following(2))
+    hooks.observe_now(following(2))
     assert hooks.node_condition.check_context.too_short_ms == 5_000

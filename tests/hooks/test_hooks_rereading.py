@@ -30,25 +30,25 @@ class Node:
         self.run = self.starts(established(1), "old")
 
     def starts(self, role, value):
-        (order,) = self.hooks.see(role)
+        (order,) = self.hooks.observe_now(role)
         assert order["env"]["DB"] == self.of_check["DB"] == value
-        self.hooks.hear(kind="started", seq=order["seq"], pid=5)
+        self.hooks.report_now(kind="started", seq=order["seq"], pid=5)
         return order["seq"]
 
     def hands_over(self):
         cleanup = self.starts(following(2), "old")
         self.hooks.ended(self.run, None, "replaced")
         self.hooks.ended(cleanup)
-        self.hooks.see(following(2))
+        self.hooks.observe_now(following(2))
 
 
 @pytest.mark.parametrize(("found", "value"), [(release("new"), "new"), (Release("it is gone"), "old")])
 def test_run_after_a_failure_waits_for_one_read_after_the_backoff(found, value):
     node = Node()
     node.hooks.ended(node.run, 1)
-    assert not node.hooks.see(established(1)) and not node.reads
+    assert not node.hooks.observe_now(established(1)) and not node.reads
     node.hooks.now_ms = 99_000
-    assert not node.hooks.see(established(1)) and not node.hooks.see(established(1))
+    assert not node.hooks.observe_now(established(1)) and not node.hooks.observe_now(established(1))
     node.releases.start_run(found)
     node.starts(established(1), value)
     assert node.reads == [99_000]
@@ -58,9 +58,9 @@ def test_failure_by_the_check_counts_and_a_read_is_not_saved_for_later():
     node = Node()
     node.hooks.leader_hook.last.judge(CheckResult(failure="exit code 1"), 1, 0)
     node.hands_over()
-    assert not node.reads and not node.hooks.see(established(3))
+    assert not node.reads and not node.hooks.observe_now(established(3))
     node.releases.start_run(release("early"))
-    assert not node.hooks.see(following(4)) and not node.hooks.see(established(5))
+    assert not node.hooks.observe_now(following(4)) and not node.hooks.observe_now(established(5))
     node.releases.start_run(release("new"))
     node.starts(established(5), "new")
 
@@ -75,7 +75,7 @@ def test_node_without_a_failure_keeps_its_values():
 def test_check_and_cleanup_keep_the_values_of_their_run():
     node = Node()
     node.releases.answer(HooksRestart(1), release("new"))
-    assert not node.hooks.see(established(1))
+    assert not node.hooks.observe_now(established(1))
     node.hands_over()
     assert node.of_check == {"DB": "new"}
     node.starts(established(3), "new")

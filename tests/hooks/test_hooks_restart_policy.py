@@ -119,7 +119,7 @@ def test_exit_with_0_at_the_timeout_is_no_restart():
 
 def test_time_in_which_helpers_end_does_not_make_a_run_long_enough():
     hooks = serving(restarts_on_success=True)
-    hooks.hear(kind="exited", seq=2, exit_code=0, duration_ms=10, left=[7])
+    hooks.report_now(kind="exited", seq=2, exit_code=0, duration_ms=10, left=[7])
     exits(hooks, 2, 5_010)
     assert history(hooks, established(1)) == [] and hooks.life.take_transfer_request()
 

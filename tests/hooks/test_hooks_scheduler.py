@@ -150,8 +150,8 @@ def test_no_orders_without_scripts() -> None:
 
 def test_script_gets_configured_arguments_first() -> None:
     hooks = scheduler()
-    (first,) = hooks.see(following(0))
-    (second,) = hooks.see(established(3))
+    (first,) = hooks.observe_now(following(0))
+    (second,) = hooks.observe_now(established(3))
     assert first["argv"] == ["/hooks/follow", "-v", "follower", "follower", "n1", "0"]
     assert second["argv"] == ["/hooks/lead", "leader", "leader", "n1", "3"]
     assert (first["seq"], second["seq"]) == (1, 2)
@@ -166,7 +166,7 @@ def test_script_gets_exact_environment() -> None:
     program = Program(("/hooks/lead",), env={"COLOR": "blue", "ZRAFT_TERM": "5"})
     hooks = scheduler(BOTH | {"leader": program})
     history(hooks, following(0, "n2"))
-    (order,) = hooks.see(established(3))
+    (order,) = hooks.observe_now(established(3))
     assert "/srv" in order["env"].pop("_ZRAFT_LINKS_OF"), "only the keeper gets this one"
     assert order["env"] == PASSED | {
         "COLOR": "blue",
@@ -196,11 +196,11 @@ def test_script_gets_exact_environment() -> None:
 def test_deposed_leader_gets_old_and_new_leader() -> None:
     hooks = scheduler()
     history(hooks, following(0), established(1))
-    (lost,) = hooks.see(following(1, None, "quorum_lost"))
+    (lost,) = hooks.observe_now(following(1, None, "quorum_lost"))
     assert (lost["env"]["ZRAFT_LEADER"], lost["env"]["ZRAFT_LEADER_ENDPOINT"]) == ("", "")
     assert lost["env"]["ZRAFT_PREV_LEADER"] == "n1"
     history(hooks, established(2))
-    (deposed,) = hooks.see(following(3, "n2"))
+    (deposed,) = hooks.observe_now(following(3, "n2"))
     assert deposed["env"]["ZRAFT_LEADER_ENDPOINT"] == "tcp://h2:1"
     assert deposed["env"]["ZRAFT_PREV_LEADER"] == "n1"
     assert deposed["env"]["ZRAFT_PREV_ROLE"] == "leader"
@@ -221,7 +221,7 @@ def test_every_reason_reaches_script(reason: str) -> None:
 def ran(report: dict[str, Any]) -> dict[str, Any] | None:
     """Return the event that a report about the first `follower` run makes."""
     hooks = scheduler()
-    hooks.see(following(4))
+    hooks.observe_now(following(4))
     event = hooks.reported(guard_report(report), 0)
     return event and data_of(event)
 
@@ -291,7 +291,7 @@ def test_reports_without_run_make_no_event() -> None:
 
 def test_ended_run_is_forgotten() -> None:
     hooks = scheduler()
-    hooks.see(following(4))
+    hooks.observe_now(following(4))
     skipped = {"kind": "skipped", "seq": 1, "reason": "newer"}
     assert hooks.reported(guard_report(skipped), 0) is not None
     assert hooks.reported(guard_report(skipped), 0) is None
@@ -303,7 +303,7 @@ def test_ended_run_is_forgotten() -> None:
 def test_leader_run_contains_its_cleanup_run() -> None:
     hooks = scheduler()
     history(hooks, following(0))
-    (lead,) = hooks.see(established(3))
+    (lead,) = hooks.observe_now(established(3))
     after = lead["afterwards"]
     told = [after["env"][f"ZRAFT_{name}"] for name in ("LEADER", "LEADER_ENDPOINT", "PREV_LEADER")]
     assert told == ["", "", "n1"], "after a lost quorum, the node is not told to follow itself"
@@ -311,18 +311,18 @@ def test_leader_run_contains_its_cleanup_run() -> None:
     assert after["argv"] == ["/hooks/follow", "-v", "follower", "follower", "n1", "3"]
     assert "ZRAFT_REASON" not in after["env"]
     assert after["env"]["ZRAFT_PREV_ROLE"] == "leader"
-    (follow,) = hooks.see(following(4, "n2"))
+    (follow,) = hooks.observe_now(following(4, "n2"))
     assert (follow["seq"], follow["follows"]) == (4, 2)
 
 
 def test_automatic_cleanup_is_reported_like_other_runs() -> None:
     hooks = scheduler()
     history(hooks, following(0), established(3))
-    assert data_of(hooks.hear(kind="started", seq=3, pid=1)) == {
+    assert data_of(hooks.report_now(kind="started", seq=3, pid=1)) == {
         "hook": "/hooks/follow", "seq": 3, "event": "follower", "term": 3, "state": "started",
     }  # fmt: skip
     hooks.ended(3)
-    assert hooks.hear(kind="started", seq=3, pid=1) is None
+    assert hooks.report_now(kind="started", seq=3, pid=1) is None
 
 
 def test_interrupted_node_starts_with_reason_recovery() -> None:
@@ -447,7 +447,7 @@ def test_retry_runs_script_again_after_growing_delay() -> None:
         assert hooks.deadline == BACKOFF_FIRST_MS
         assert history(hooks, established(1)) == []
         hooks.now_ms = hooks.deadline
-        (again,) = hooks.see(established(1))
+        (again,) = hooks.observe_now(established(1))
         assert (again["event"], again["env"]["ZRAFT_TERM"]) == ("leader", "1")
         assert history(hooks, established(1)) == []
         hooks.ended(again["seq"], code)
@@ -462,7 +462,7 @@ def test_retry_delay_is_limited_and_reset_by_success() -> None:
         if code:
             pauses.append(hooks.deadline - hooks.now_ms)
             hooks.now_ms = hooks.deadline
-            seq = hooks.see(established(1))[0]["seq"]
+            seq = hooks.observe_now(established(1))[0]["seq"]
     assert pauses[:3] == [1_000, 2_000, 4_000] and pauses[-1] == OTHER_BACKOFF_MAX_MS
     history(hooks, established(2))
     hooks.ended(hooks.runs.next_seq - 1 - 1, 1)
@@ -480,10 +480,12 @@ def test_retry_delay_is_reset_by_long_run() -> None:
     hooks = leading(mode=Mode.SERVICE, on_failure=OnFailure.RETRY)
     seq = 2
     for duration_ms, pause_ms in ((10, 1_000), (10, 2_000), (3_600_000, 1_000), (10, 2_000)):
-        hooks.hear(kind="ended", seq=seq, exit_code=1, signal=None, reason="exit", late_ms=0, duration_ms=duration_ms)
+        hooks.report_now(
+            kind="ended", seq=seq, exit_code=1, signal=None, reason="exit", late_ms=0, duration_ms=duration_ms
+        )
         assert hooks.deadline == hooks.now_ms + pause_ms
         hooks.now_ms = hooks.deadline
-        seq = hooks.see(established(1))[0]["seq"]
+        seq = hooks.observe_now(established(1))[0]["seq"]
 
 
 def test_unrelieved_leader_retries_after_delay() -> None:
@@ -498,7 +500,7 @@ def test_unrelieved_leader_retries_after_delay() -> None:
 def test_script_that_cannot_run_hands_over_and_is_tried_again(code: int) -> None:
     for on_failure in OnFailure:
         hooks = leading(on_failure=on_failure)
-        hooks.hear(kind="failed", seq=2, exit_code=code, reason="/hooks/lead: no")
+        hooks.report_now(kind="failed", seq=2, exit_code=code, reason="/hooks/lead: no")
         assert hooks.life.take_transfer_request()
         assert hooks.life.is_reluctant(999) and hooks.deadline == 1_000 and not hooks.last_run(0).is_broken
 
@@ -537,7 +539,7 @@ def test_newest_notification_runs_when_idle() -> None:
     assert history(hooks, following(3, "n3")) == ["candidate@1 election"]
     assert history(hooks, following(3, "n3")) == []
     hooks.ended(2)
-    (order,) = hooks.see(following(3, "n3"))
+    (order,) = hooks.observe_now(following(3, "n3"))
     assert (order["event"], order["env"]["ZRAFT_LEADER"], order["env"]["ZRAFT_PREV_LEADER"]) == (
         "leader_changed",
         "n3",
@@ -580,12 +582,12 @@ def test_failed_follower_script_counts_unless_ignored_or_replaced(
     on_failure: OnFailure, reason: str, is_unfit: bool
 ) -> None:
     hooks = scheduler({"follower": Program(("/hooks/follow",), on_failure=on_failure)})
-    (order,) = hooks.see(following(0))
+    (order,) = hooks.observe_now(following(0))
     hooks.ended(order["seq"], 1, reason)
     assert bool(hooks.node_condition.condition(CheckResult(), 1, is_drained=False).follower_failure) is is_unfit
 
 
 def test_events_of_a_bundled_script_are_marked() -> None:
     hooks = scheduler({"follower": Program(("/hooks/follow",), is_bundled=True)})
-    (order,) = hooks.see(following(0))
-    assert hooks.hear(kind="started", seq=order["seq"], pid=1).is_bundled
+    (order,) = hooks.observe_now(following(0))
+    assert hooks.report_now(kind="started", seq=order["seq"], pid=1).is_bundled

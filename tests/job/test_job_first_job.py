@@ -39,12 +39,12 @@ def test_terminal_shows_the_job_before_and_after_a_failover(clusters: Cluster) -
     clusters.pids.add(up.child.pid)
     up.until(lambda text: "cluster ready" in text, "the start")
     assert "all 3 nodes started; waiting for a leader ..." in up.text
-    before = clusters.whole(3)
+    before = clusters.await_leader(3)
     up.until(lambda text: f"{before.node}    | {before.node} paints blue" in text, "the line of the job")
-    clusters.say("kill", "leader")
+    clusters.control_line("kill", "leader")
     after = clusters.led(before)
     up.until(lambda text: f"{after.node}    | {after.node} paints blue" in text, "the line of the next job")
-    clusters.whole(3)
+    clusters.await_leader(3)
     assert up.end() == (130, "")
     assert re.search(r"n\d    \| closed", up.text)
     assert "follower:" not in up.text, "the bundled script is not the user's"
@@ -56,13 +56,13 @@ def test_terminal_shows_the_sample_leader_hook_before_and_after_a_failover(clust
     up = Process("up", *flags, command="cluster", terminal=(100, 30), cwd=clusters.place, **variables)
     clusters.pids.add(up.child.pid)
     up.until(lambda text: "cluster ready" in text, "the start")
-    before = clusters.whole()
+    before = clusters.await_leader()
     up.until(lambda text: f"{before.node}    | leader: {before.node} leads" in text, "the line of the sample")
-    clusters.say("kill", "leader")
+    clusters.control_line("kill", "leader")
     after = clusters.led(before)
     up.until(lambda text: f"| leader: {after.node} leads zraft in term {after.term} " in text, "the next line")
     assert "leader: n" not in clusters.run("job", "logs", code=None).stdout, "a sample is no job"
-    clusters.whole()
+    clusters.await_leader()
     assert up.end() == (130, "")
     assert "follower:" not in up.text
 
@@ -103,7 +103,7 @@ def test_init_takes_a_command_and_hides_its_secret_from_git(clusters: Cluster) -
 def test_roles_name_nodes_in_each_command(clusters: Cluster) -> None:
     clusters.environment |= {"ZRAFT_ELECTION_TIMEOUT": "2"}  # A busy host must not change the leader meanwhile.
     clusters.up(nodes=3)
-    leader = clusters.whole(3).node
+    leader = clusters.await_leader(3).node
     for words in ("status", "config show", "hooks history", "events --node", "monitor --once --node", "health --id"):
         printed = clusters.run(*words.split(), "leader").stdout
         assert re.search(r"\bn\d\b", printed.replace("n1.", ""))[0] == leader, words
@@ -115,7 +115,7 @@ def test_roles_name_nodes_in_each_command(clusters: Cluster) -> None:
         != leader
     )
     assert not clusters.run("leader", "--transfer", "follower").stdout.startswith(leader)
-    leader = clusters.whole(3).node
+    leader = clusters.await_leader(3).node
     assert "no such node" in clusters.run("cluster", "stop", "follower", "n9", code=2).stderr
     assert "name a node: n1, n2, n3" in clusters.run("cluster", "stop", code=2).stderr
     assert clusters.agreed(3), "a mistyped name stops no other node"

@@ -279,7 +279,7 @@ def test_nodes_of_two_versions_stop_and_start_a_pair(cluster):
     install_over(code)
     cluster.control("restart", "n1")
     for node in ("n1", "n2"):
-        cluster.whole(3)
+        cluster.await_leader(3)
         cluster.run("leader", "--transfer", node)
         eventually(f"the service is on {node}", lambda node=node: copies(cluster) == [f"{node}-1"])
         job(cluster, "stop", "--strict", **NEW)

@@ -77,7 +77,7 @@ def test_pair_keeps_one_copy_up(cluster: Cluster, kind: Callable[[Cluster], Serv
         failed_over = after(cluster, service, "cluster", "kill", "leader")
         assert failed_over.pid != started.pid
 
-        cluster.whole(3)
+        cluster.await_leader(3)
         eventually("all nodes are healthy", lambda: cluster.run("status", "--strict", code=None).returncode == 0)
         transferred = after(cluster, service, "leader", "--transfer", standby_of(failed_over))
         assert transferred.node == standby_of(failed_over)

@@ -88,7 +88,7 @@ def test_deployment_is_one_command() -> None:
         job.write_text(WORKER)
         variables.write_text("DB=old\n")
         cluster.up("--wait", "--script-env-file", "vars", "--", sys.executable, "job.py", "s3cret", nodes=3)
-        led = cluster.whole(3)
+        led = cluster.await_leader(3)
         job.write_text(WORKER.replace("version 1", "version 2"))
         variables.write_text("DB=new\n")
         assert json.loads(cluster.run("hooks", "restart", "--watch", "0", "--json").stdout) == {
@@ -151,7 +151,7 @@ def test_no_log_level_writes_the_arguments(clusters: Cluster):
     clusters.up("--wait", "--check", "true", "--", *job, nodes=1)
     for line in ("status", "hooks restart", "cluster restart", "cluster kill n1"):
         clusters.run(*line.split())
-    clusters.whole(1)
+    clusters.await_leader(1)
     events = clusters.run("events", "--json").stdout
     clusters.control("down")
     files = [path for name in ("log", "data") for path in (clusters.directory / name).rglob("*") if path.is_file()]

@@ -83,7 +83,7 @@ def test_last_task_finishes_and_no_standby_starts_the_job(cluster, worker, comma
 def test_ctrl_c_lets_the_task_finish(cluster, worker):
     with cluster.sandbox.running(*cluster.up_words(*FLAGS, "--", *worker.command, nodes=3)) as up:
         run = worker.started()
-        cluster.whole(3)
+        cluster.await_leader(3)
         os.killpg(up.pid, signal.SIGINT)
         worker.keeps_working(run, 3)  # Longer than a lease without a quorum.
         worker.finish(run)
@@ -146,7 +146,7 @@ def test_rq_finishes_its_task_at_a_drain(cluster):
         subprocess.run([Path(shutil.which("rq")).with_name("python3"), "-c", fill], check=True)
         cluster.up("--wait", *FLAGS, "--", "rq", "worker", "--url", url, nodes=3)
         eventually("the first task has begun", (cluster.place / "tasks").exists)
-        node = cluster.whole(3).node
+        node = cluster.await_leader(3).node
 
         def has_outlasted_the_lease():
             status = cluster.statuses(node).get(node)

@@ -149,7 +149,7 @@ class Monitor(Terminal):
 def test_tutorial_by_keys():
     nodes = ("n1", "n2", "n3")
     with temporary_cluster("zm") as cluster:
-        cluster.say("up", "--nodes", "3", "--detach")
+        cluster.control_line("up", "--nodes", "3", "--detach")
         config = str(cluster.file)
         with closing(Monitor("--config", config, NO_COLOR="1")) as monitor:
             monitor.shows("W keep writing")
@@ -180,7 +180,7 @@ def test_tutorial_by_keys():
 @pytest.mark.processes
 def test_each_node_is_cut_off_by_itself_and_is_asked_only_while_a_view_is_open():
     with temporary_cluster("zc") as cluster:
-        cluster.say("up", "--nodes", "5", "--detach")
+        cluster.control_line("up", "--nodes", "5", "--detach")
         config = faults.load(cluster.directory / "cluster.yaml")
         steps = [("isolate", "n1"), ("isolate", "n2"), ("reconnect", "n1"), ("reconnect", "n2")]
         said = [faults.carry_out(config, *step).split(";")[0] for step in steps]

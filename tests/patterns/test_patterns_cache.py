@@ -128,7 +128,7 @@ def test_election_does_not_restart_a_ttl(three):
         client.kv.put("long", b"", ttl_s=500)
         client.kv.put("short", b"", ttl_s=2)
         eventually("two seconds have passed", lambda: client.kv.get("short") is None)
-        three.say("kill", leader := three.leader())
+        three.control_line("kill", leader := three.leader())
         assert 400 < client.kv.time_left("long") <= 498
-        three.say("start", leader)
+        three.control_line("start", leader)
         three.run("verify")

@@ -96,13 +96,13 @@ def test_fastapi_application_stays_exclusive_and_responsive_through_faults(three
 
     with Load(f"http://127.0.0.1:{port}") as load:
         load.await_answers()
-        three.say("kill", three.leader())
+        three.control_line("kill", three.leader())
         load.await_answers()
         eventually("the singleton runs", lambda: "poller" in holders(records))
 
-        three.say("partition", "n1", "n2", "n3")
+        three.control_line("partition", "n1", "n2", "n3")
         eventually("the singleton stops without a quorum", lambda: "poller" not in holders(records))
-        three.say("heal")
+        three.control_line("heal")
         load.await_answers()
 
     def is_one_singleton_left():

@@ -53,12 +53,12 @@ def test_patterns_hold_under_faults(three, tmp_path):
                 leader, name = three.leader(), random.choice(["job", "slots"])
                 pids = eventually("there is a holder", lambda name=name: holders(name))
                 if fault == "leader":
-                    three.say("kill", leader)
-                    three.say("start", leader)
+                    three.control_line("kill", leader)
+                    three.control_line("start", leader)
                 elif fault == "cut":
-                    three.say("partition", *random.choice([[leader], ["n1", "n2", "n3"]]))
+                    three.control_line("partition", *random.choice([[leader], ["n1", "n2", "n3"]]))
                     time.sleep(random.uniform(0, 5))  # The length of the fault.
-                    three.say("heal")
+                    three.control_line("heal")
                 else:
                     end(random.choice(pids), signal.Signals[f"SIG{fault}"])
                     start()

@@ -165,12 +165,12 @@ def test_it_outlasts_an_election_and_stops_a_grace_before_the_lease_can_end(thre
     with Client(three.file) as client:
         job = client.singleton("job", lambda: events.put("starts"), lambda: stopped.put(time.monotonic()))
         assert events.next(1) == ["starts"]
-        three.say("stop", leader := three.leader())
+        three.control_line("stop", leader := three.leader())
         eventually("there is another leader", lambda: three.leader() != leader)
-        three.say("start", leader)
+        three.control_line("start", leader)
         assert job.is_active and stopped.empty()
-        three.say("partition", "n1", "n2", "n3")
+        three.control_line("partition", "n1", "n2", "n3")
         cut = time.monotonic()
         assert stopped.next(1)[0] - cut < 10 * 0.9 / 1.1 - 3 + 0.5 and not job.is_active
-        three.say("heal")
+        three.control_line("heal")
         assert events.next(1) == ["starts"]

@@ -98,12 +98,12 @@ def test_rate_limit_counts_long_keys_and_fails_at_once_during_an_outage(three):
     with storage.client:
         keys = ["k" * 5_000, "k" * 5_001, "\ud800", "k" * 5_000]
         assert [storage.incr(key, 600, elastic_expiry=False, amount=2) for key in keys] == [2, 2, 2, 4]
-        three.say("partition", "n1", "n2", "n3")
+        three.control_line("partition", "n1", "n2", "n3")
         with pytest.raises((Unavailable, OutcomeUnknown)):
             storage.incr("a", 600)
         with pytest.raises(Unavailable, match="not sent"):
             storage.incr(keys[0], 600)
-        three.say("heal")
+        three.control_line("heal")
         eventually("the storage serves again", storage.check)
         assert storage.get(keys[0]) == 4
 

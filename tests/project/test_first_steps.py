@@ -33,7 +33,7 @@ def lines_of(file: Path) -> list[str]:
 def kill_leader(cluster: Cluster) -> str:
     """Kill the leader; return its name."""
     leader = cluster.leader()
-    cluster.say("kill", leader)
+    cluster.control_line("kill", leader)
     return leader
 
 
@@ -53,7 +53,7 @@ def test_write_survives_a_killed_leader_and_the_monitor_shows_it(cluster: Cluste
     eventually("the killed node is back", lambda: cluster.status()[killed]["role"])
     assert cluster.end(signal.SIGINT) == 0
     cluster.foreground = None
-    cluster.end_whole(len(NODES))
+    cluster.stop_and_check(len(NODES))
 
 
 def test_hooks_follow_the_role(cluster: Cluster) -> None:
@@ -65,7 +65,7 @@ def test_hooks_follow_the_role(cluster: Cluster) -> None:
         return [file.stem for file in cluster.place.glob("*.leads")] == [cluster.leader()]
 
     eventually("the leader script has run", only_the_leader_has_its_file)
-    cluster.say("stop", cluster.leader())
+    cluster.control_line("stop", cluster.leader())
     eventually("another node has taken over", only_the_leader_has_its_file)
     cluster.control("down")
 

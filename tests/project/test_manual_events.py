@@ -46,14 +46,14 @@ def test_example_follows_role_changes(is_encrypted):
         with cluster.sandbox.running_command([sys.executable, "-c", program], cluster.place) as subscriber:
             hear_each_node_lead(cluster, subscriber)
             cluster.control("kill", "leader")
-            cluster.whole(3)
+            cluster.await_leader(3)
             hear_each_node_lead(cluster, subscriber)
 
 
 def hear_each_node_lead(cluster, subscriber):
     """Pass leadership round. A subscriber misses what happens while it connects, so one round may not be enough."""
     output = subscriber.stdout.fileno()
-    since = cluster.whole(3).term
+    since = cluster.await_leader(3).term
     printed = bytearray()
 
     def leaders():

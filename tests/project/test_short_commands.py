@@ -104,7 +104,7 @@ def run_as_processes(cluster: Cluster, lines: str) -> None:
         )
         assert done.returncode == int(code or 0) and "internal error" not in done.stderr, done
         if words.split()[:2] in (["cluster", "heal"], ["cluster", "start"], ["cluster", "restart"]):
-            cluster.whole(3)
+            cluster.await_leader(3)
 
 
 def test_each_short_command_is_run_as_a_process_here() -> None:

@@ -134,7 +134,7 @@ class Chaos:
         return eventually("the leader of all nodes has its script running", self._holder, PATIENCE_S)
 
     def _holder(self) -> tuple[Led, Line] | None:
-        led = self._cluster.whole(self._nodes)
+        led = self._cluster.await_leader(self._nodes)
         holding = [line for line in self._ledger.lines if line.what == "holds" and line[2:4] == led]
         return (led, holding[-1]) if holding else None
 
@@ -164,7 +164,7 @@ class Chaos:
         return []
 
     def _clean(self, node: NodeId) -> bool:
-        return self._ledger.last(node) == "follower" or self._cluster.whole(self._nodes).node == node
+        return self._ledger.last(node) == "follower" or self._cluster.await_leader(self._nodes).node == node
 
 
 def run(

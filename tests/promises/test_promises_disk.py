@@ -74,7 +74,7 @@ def started(cluster: Cluster, **environment: str) -> Led:
     place.environment |= {"FAULTY_DISK": str(place.path), "PYTHONPATH": f"{FAULTY}:{place.environment['PYTHONPATH']}"}
     place.environment |= environment
     cluster.up(nodes=3)
-    return cluster.whole(3)
+    return cluster.await_leader(3)
 
 
 def failed(cluster: Cluster, node: NodeId) -> str:
@@ -110,7 +110,7 @@ def test_node_exits_after_first_failed_sync(cluster: Cluster) -> None:
             assert "Input/output error; find the cause" in why
             ledger.await_more(20)
             cluster.control("start", node)
-            cluster.whole(3)
+            cluster.await_leader(3)
     with cluster.client() as client:
         ledger.check(client)
     figures("a sync that fails", f"three nodes, one after the other; {len(ledger.acknowledged):,} puts, none lost")
@@ -129,7 +129,7 @@ def test_leader_with_stalled_disk_is_replaced_in_three_seconds(cluster: Cluster)
             took.append(time.monotonic() - began)
             assert led.node != before.node
             stall.unlink()
-        led = cluster.whole(3)
+        led = cluster.await_leader(3)
     figures("a stalled disk", f"another leads after {', '.join(f'{seconds:.2f}' for seconds in took)} s")
     assert max(took) < 3
 
@@ -146,7 +146,7 @@ def test_nodes_killed_during_segment_changes_lose_no_write(cluster: Cluster) -> 
             ledger.await_more(chosen.randint(1, 20))
             cluster.kill(chosen.choice(THREE))
         ledger.await_more(20)
-    cluster.whole(3)
+    cluster.await_leader(3)
     with cluster.client() as client:
         ledger.check(client)
     cluster.control("down")
@@ -196,7 +196,7 @@ def test_flipped_bit_on_one_node_loses_no_write(cluster: Cluster) -> None:
             ledger.check(client)
         state = cluster.status()[hit]["state"]
         if state == "running":
-            led = cluster.whole(3)
+            led = cluster.await_leader(3)
             assert "restored log entries that the disk had lost" in said(
                 cluster, hit
             ) or "no entry that this node" in said(cluster, hit)
@@ -230,7 +230,7 @@ def test_node_with_full_disk_returns_when_space_is_free(cluster: Cluster) -> Non
             ledger.await_more(50)
         subprocess.run(["mount", "-o", "remount,size=64m", data], check=True)
         cluster.control("start", "n2")  # Without waiting for the next automatic restart.
-        cluster.whole(3)
+        cluster.await_leader(3)
         with cluster.client() as client:
             ledger.check(client)
         cluster.control("down")

@@ -86,7 +86,7 @@ def test_honcho_ctrl_c_leaves_no_process(place: Sandbox):
     path = f"{copy / 'bin'}:{os.environ['PATH']}"
     with place.running_command([sys.executable, "-m", "honcho", "start"], copy, PATH=path) as process:
         output = Output(process)
-        cluster.whole()
+        cluster.await_leader()
         eventually("one leads, and four follow", lambda: roles(cluster) == ["follower"] * 4 + ["leader"], SOON_S)
         cluster.run("kv", "put", "greeting", "hello", "--config", cluster.file)
         assert cluster.run("kv", "get", "greeting", "--config", cluster.file).stdout.strip() == "hello"
@@ -117,7 +117,7 @@ def test_sigkill_of_up_leaves_no_process(cluster: Cluster, place: Sandbox, scrip
     with place.running(*words) as process:
         Output(process).printed("cluster ready: ")
         eventually("everything runs", lambda: settled(place.remains()), SOON_S)
-        cluster.say("pause", "follower")  # A frozen node cannot notice that its supervisor has ended.
+        cluster.control_line("pause", "follower")  # A frozen node cannot notice that its supervisor has ended.
         before = place.remains()
         process.kill()
         seconds = place.gone(GONE_S)

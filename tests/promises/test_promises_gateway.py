@@ -77,7 +77,7 @@ class Load:
 def test_load_on_a_gateway_leaves_the_cluster_alone(cluster: Cluster, place: Sandbox) -> None:
     place.environment["ZRAFT_EVENTS_HEARTBEATS"] = "true"
     cluster.up(nodes=3)
-    before = cluster.whole(3)
+    before = cluster.await_leader(3)
     command = [sys.executable, "-m", "zraft", "gateway", "--listen", "127.0.0.1:0", "--config", str(cluster.file)]
     with place.running_command(command, place.path) as gateway:
         assert gateway.stdout is not None
@@ -93,6 +93,6 @@ def test_load_on_a_gateway_leaves_the_cluster_alone(cluster: Cluster, place: San
     )
     assert set(load.codes) == {"200"}, load.codes
     assert min(load.scenes) > 0
-    assert cluster.whole(3) == before, "no other leader"
+    assert cluster.await_leader(3) == before, "no other leader"
     assert unanswered(cluster, since_ms, until_ms) == []
     assert grown < 20 * MIB

@@ -53,7 +53,7 @@ def steady(cluster: Cluster, ledger: Ledger) -> Led:
     """Wait until all nodes follow one leader whose script is running; return the leader."""
 
     def found() -> Led | None:
-        led = cluster.whole()
+        led = cluster.await_leader()
         return led if any(line.what == "leader" and line[2:4] == led for line in ledger.lines) else None
 
     return eventually("the script of the leader of all runs", found, SOON_S)

@@ -35,7 +35,7 @@ def force(cluster: Cluster, led: Led, way: str) -> Led:
     else:
         cluster.transfer(led)
         cluster.led(after=led)
-    return cluster.whole()
+    return cluster.await_leader()
 
 
 def told(cluster: Cluster, *words: str) -> list[dict[str, Any]]:
@@ -49,7 +49,7 @@ def told(cluster: Cluster, *words: str) -> list[dict[str, Any]]:
 def test_history_equals_events_of_monitor(cluster: Cluster):
     cluster.up()
     with monitoring(cluster) as monitor:
-        led = [cluster.whole()]
+        led = [cluster.await_leader()]
         ways: dict[int, str] = {}
         for number in range(FORCED):
             ways[led[-1].term] = how(number)
@@ -74,7 +74,7 @@ def restarted(cluster: Cluster, before: Led) -> Led:
     """Wait until all nodes run again and follow a new leader; return it."""
 
     def found() -> Led | None:
-        led = cluster.whole()
+        led = cluster.await_leader()
         return led if led.term > before.term else None
 
     return eventually("all nodes are back", found, 60)

@@ -105,7 +105,7 @@ def test_heaviest_requests_cause_no_election(cluster: Cluster) -> None:
         await_all(other.kv.submit_puts((f"large/{n}", bytes(MIB)) for n in range(LARGE)))
         clients = [stack.enter_context(cluster.client()) for _ in range(WATCHERS)]
         watches = [each.kv.watch(prefix="doomed/" if n % 10 == 0 else "jobs/") for n, each in enumerate(clients)]
-        lock, led, requests = client.lock("held"), cluster.whole(3), heavy_requests(client, random)
+        lock, led, requests = client.lock("held"), cluster.await_leader(3), heavy_requests(client, random)
         lock.acquire()
 
         def delete_many() -> None:
@@ -126,7 +126,7 @@ def test_heaviest_requests_cause_no_election(cluster: Cluster) -> None:
                         future.result()
                         seen[name] += 1
         assert not lock.lost.is_set() and other.kv.list("held/")[0].create_revision == lock.token
-        assert cluster.whole(3) == led and not any(row["restarts"] for row in cluster.status().values())
+        assert cluster.await_leader(3) == led and not any(row["restarts"] for row in cluster.status().values())
         figures("load", f"longest turn {longest_turn_ms(cluster):.0f} ms; done in {SECONDS} s: {dict(seen)}")
         assert seen["changes"] and seen["large deletes"] and len(seen.keys() & requests.keys()) > len(requests) / 2
         other.kv.put("last", b"before")

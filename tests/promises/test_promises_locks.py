@@ -126,7 +126,7 @@ def test_commands_of_a_name_never_overlap(cluster: Cluster, place: Sandbox):
         relay, other = locks.relays[number % 2], locks.relays[(number + 1) % 2]
         locks.waiting = {name: locks.contend(name, other) for name in names}
         locks.in_line(2 * NAMES)
-        led, before = cluster.whole(3), len(locks.lines("begins"))
+        led, before = cluster.await_leader(3), len(locks.lines("begins"))
         undo = harm_node(cluster, node_fault, led)
         began = time.time()
         harm(fault, locks.holding, relay)

@@ -25,7 +25,7 @@ def test_march_survives_death_of_leaders_and_client(cluster: Cluster):
     # For the supervisor: with the default, nodes that are killed so often would restart after half a minute.
     cluster.environment["ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS"] = "400"
     cluster.up()
-    led = cluster.whole()
+    led = cluster.await_leader()
     took: list[float] = []
     with cluster.client() as client:
         for number in range(MARCHES):
@@ -36,7 +36,7 @@ def test_march_survives_death_of_leaders_and_client(cluster: Cluster):
             assert len({step.leader for step in client.escort.history()[-STEPS:]}) > 1
         history = client.escort.history()
         cluster.kill()
-        cluster.whole()
+        cluster.await_leader()
         assert client.escort.history() == history, "not the same after all nodes were killed"
     figures(
         "march",
@@ -65,7 +65,7 @@ def march(cluster: Cluster, client: Client, number: int, led: Led) -> Led:
             led = cluster.led(after=newest)
     eventually("it arrives", partial(arrived, client), 60)
     assert client.escort.formation().step == before + STEPS
-    return cluster.whole()
+    return cluster.await_leader()
 
 
 def has_step(client: Client, step: int) -> bool:

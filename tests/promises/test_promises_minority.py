@@ -46,7 +46,7 @@ class Writes:
 @pytest.mark.thorough
 def test_two_stopped_followers_catch_up_in_two_seconds(cluster: Cluster):
     cluster.up()
-    led = cluster.whole()
+    led = cluster.await_leader()
     away = two_followers(led)
     with cluster.client() as client:
         writes = Writes(client)
@@ -55,12 +55,12 @@ def test_two_stopped_followers_catch_up_in_two_seconds(cluster: Cluster):
                 cluster.control("stop", node)
             before = writes.done
             eventually(f"{WRITES} writes go on", lambda: writes.done >= before + WRITES, 120)
-            assert cluster.whole(len(NODES) - 2) == led
+            assert cluster.await_leader(len(NODES) - 2) == led
             while_away = writes.done - before
             seconds = [caught_up(cluster, led, node) for node in away]
             after = writes.done
             eventually("writes go on", lambda: writes.done > after, SOON_S)
-    assert cluster.whole() == led
+    assert cluster.await_leader() == led
     figures(
         "6 stop",
         f"2 of 5 stopped for {while_away:,} writes: leader and term unchanged; caught up"
@@ -87,16 +87,16 @@ def caught_up(cluster: Cluster, led: Led, node: str) -> float:
 
 def test_two_paused_nodes_do_not_slow_writes_down(cluster: Cluster):
     cluster.up()
-    led = cluster.whole()
+    led = cluster.await_leader()
     with cluster.client() as client:
         before = put_times(client)
         for node in two_followers(led):
             cluster.control("pause", node)
         during = put_times(client)
-        assert cluster.whole(len(NODES) - 2) == led
+        assert cluster.await_leader(len(NODES) - 2) == led
         for node in two_followers(led):
             cluster.control("resume", node)
-        assert cluster.whole() == led
+        assert cluster.await_leader() == led
         after = put_times(client)
     ratio = median(during) / median(before)
     figures(
@@ -120,7 +120,7 @@ def put_times(client: Client) -> list[float]:
 def test_repeatedly_paused_follower_changes_no_leader(cluster: Cluster):
     """After each pause it follows the same leader (leader stickiness, pre-vote) and catches up."""
     cluster.up(nodes=MANY)
-    led = cluster.whole(MANY)
+    led = cluster.await_leader(MANY)
     follower = next(node.id for node in cluster.config.nodes if node.id != led.node)
     with cluster.client() as client:
         writes = Writes(client)
@@ -130,7 +130,7 @@ def test_repeatedly_paused_follower_changes_no_leader(cluster: Cluster):
                 time.sleep(PAUSED_S)  # The length of the pause.
                 cluster.control("resume", follower)
                 time.sleep(PERIOD_S - PAUSED_S)  # The time between two.
-    assert cluster.whole(MANY) == led
+    assert cluster.await_leader(MANY) == led
     figures(
         "4 paused follower",
         f"{MANY} nodes, {writes.done:,} writes, one follower paused {PAUSES} times for {PAUSED_S:.0f} s: leader {led.node}"

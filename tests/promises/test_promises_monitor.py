@@ -16,7 +16,7 @@ LATE_MS = 200
 def test_monitor_shows_role_change_within_200_ms(cluster: Cluster):
     cluster.up()
     with monitoring(cluster) as monitor:
-        led = cluster.whole()
+        led = cluster.await_leader()
         past = len(monitor.roles())
         for change in range(CHANGES):
             led = changed(cluster, monitor, led, kill=change % (CHANGES // KILLS) == 0)
@@ -40,4 +40,4 @@ def changed(cluster: Cluster, monitor: Monitor, old: Led, *, kill: bool) -> Led:
     else:
         cluster.transfer(old)
     eventually("the monitor shows another leader", lambda: max(monitor.leaders()) > old.term, SOON_S)
-    return cluster.whole()
+    return cluster.await_leader()

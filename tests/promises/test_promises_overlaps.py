@@ -63,7 +63,7 @@ def test_sigkill_of_node_and_guard_leaves_no_process(cluster: Cluster, place: Sa
         ledger.mode("ignores SIGTERM and leaves its group")
         cluster.up("--leader-script", ledger.leader, "--follower-script", ledger.follower, nodes=3)
         for _ in range(KILLS):
-            led = cluster.whole(3)
+            led = cluster.await_leader(3)
             ledger.until("it has its children", partial(holds, led=led), SOON_S)
             victim = Victim(cluster, led.node)
             # A forked process has its own command line only after exec.

@@ -104,7 +104,7 @@ class Letters:
 
 def test_paused_leader_serves_no_stale_read(cluster: Cluster):
     cluster.up()
-    old = cluster.whole()
+    old = cluster.await_leader()
     register = Register()
     with ExitStack() as stack:
         clients = [stack.enter_context(cluster.client()) for _ in range(3)]
@@ -144,7 +144,7 @@ def test_paused_leader_serves_no_stale_read(cluster: Cluster):
         eventually(
             "all read on", lambda: all(reader.reads > n + 10 for reader, n in zip(readers, reads, strict=True)), SOON_S
         )
-    assert cluster.whole() == new
+    assert cluster.await_leader() == new
     figures(
         "6 pause",
         f"leader paused {PAUSE_S:g} s: another led after {replaced_s:.2f} s, it yielded {yielded_s:.2f} s after it went on;"

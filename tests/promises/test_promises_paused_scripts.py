@@ -30,7 +30,7 @@ def test_removed_node_ends_paused_leader_script(cluster: Cluster, ledger: Ledger
         cluster.up("--leader-script", ledger.leader, "--follower-script", ledger.follower, nodes=4)
         first = ledger.leads(0, SOON_S)
         scripts_are(cluster, "pause")
-        led = cluster.whole(4)
+        led = cluster.await_leader(4)
         if how == "follows":
             cluster.transfer(led)
             cluster.led(after=led)
@@ -59,7 +59,7 @@ def test_restarted_cluster_runs_leader_script_after_resume(cluster: Cluster, led
         else:
             cluster.sandbox.clear()
         cluster.up(*scripts, nodes=3)
-        led = cluster.whole(3)
+        led = cluster.await_leader(3)
         while led.node == first.node:
             cluster.transfer(led)
             led = cluster.led(after=led)

@@ -52,7 +52,7 @@ class LeaderChanges:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self.now = self._held(cluster.whole())
+        self.now = self._held(cluster.await_leader())
         self.held: list[Led] = [self.now]
 
     def _held(self, led: Led) -> Led:
@@ -72,7 +72,7 @@ class LeaderChanges:
         """SIGKILL the leader."""
         self._cluster.kill(self.now.node)
         self._next()
-        self._cluster.whole()
+        self._cluster.await_leader()
 
     def pause(self) -> None:
         """Suspend the leader until another one has led for a while, and resume it."""
@@ -80,13 +80,13 @@ class LeaderChanges:
         self._cluster.control("pause", old.node)
         self._next()
         self._cluster.control("resume", old.node)
-        self._cluster.whole()
+        self._cluster.await_leader()
 
     def restart(self) -> None:
         """Stop the leader cleanly and start it again."""
         self._cluster.control("restart", self.now.node)
         self._next()
-        self._cluster.whole()
+        self._cluster.await_leader()
 
     def transfer(self) -> None:
         """Transfer leadership."""

@@ -60,7 +60,7 @@ def test_puts_succeed_and_the_script_stays(cluster, place):
 def test_writes_and_script_resume_after_a_kill_and_a_cold_start(cluster, place, sync_s):
     slow = Slow(cluster, place)
     slow.set(sync_s)
-    for what, nodes in (("the leader", [cluster.whole(3).node]), ("all nodes", [])):
+    for what, nodes in (("the leader", [cluster.await_leader(3).node]), ("all nodes", [])):
         starts, began = slow.starts(), time.monotonic()
         cluster.kill(*nodes)
         with cluster.client(timeout_s=120) as client:

@@ -22,13 +22,13 @@ def test_verify_under_load_causes_no_election(cluster: Cluster) -> None:
         for first in range(0, KEYS, AT_ONCE):
             for future in client.kv.submit_puts((f"key/{number}", VALUE) for number in range(first, first + AT_ONCE)):
                 future.result()
-        led, speeds, took_s = cluster.whole(3), [], []
+        led, speeds, took_s = cluster.await_leader(3), [], []
         with Worker(lambda: speeds.append(load.measure(client, load.Load("put", 256), 1, VALUE))):
             for _ in range(TIMES):
                 began = time.monotonic()
                 assert cluster.run("verify", "--dir", cluster.directory).stdout.startswith("all 3 nodes agree")
                 took_s.append(time.monotonic() - began)
-    assert cluster.whole(3) == led
+    assert cluster.await_leader(3) == led
     figures(
         "verify",
         f"{KEYS:,} keys, {load.median(speeds).per_second:,.0f} puts a second: {TIMES} times in {min(took_s):.1f} to"

@@ -80,7 +80,7 @@ def values(watch: Watch, until: int) -> Iterator[int]:
 def test_every_watch_sees_all_changes(cluster: Cluster, place: Sandbox) -> None:
     place.environment |= {"ZRAFT_EVENTS_HEARTBEATS": "true", "ZRAFT_LIMITS_HISTORY_BYTES_MAX": str(20 * MIB)}
     cluster.up(nodes=3)
-    led = cluster.whole(3)
+    led = cluster.await_leader(3)
     prefixes = CONNECTIONS * WATCHES
     pids = [status.pid for status in cluster.statuses(wait_s=5).values()]
     deaf = Deaf(cluster)
@@ -100,7 +100,7 @@ def test_every_watch_sees_all_changes(cluster: Cluster, place: Sandbox) -> None:
             wanted = [*range(number, count, prefixes)]
             assert [*values(watch, wanted[-1])] == wanted
     deaf.close()
-    assert cluster.whole(3) == led, "no other leader"
+    assert cluster.await_leader(3) == led, "no other leader"
     lost = unanswered(cluster, since_ms, until_ms)
     figures(
         "20 watches",

@@ -115,7 +115,7 @@ class Sync:
 
 def kill_leaders(cluster: Cluster, record: Record) -> Iterator[float]:
     """Kill the leader after each part of the keys; yield the seconds until there was another one."""
-    led = cluster.whole()
+    led = cluster.await_leader()
     for number in range(KILLS):
         goal = KEYS * (number + 1) // (KILLS + 1)
         eventually(f"{goal} keys are acknowledged", partial(record.has, goal), 60)
@@ -125,7 +125,7 @@ def kill_leaders(cluster: Cluster, record: Record) -> Iterator[float]:
         began = time.monotonic()
         cluster.led(after=led)
         yield time.monotonic() - began
-    cluster.whole()
+    cluster.await_leader()
 
 
 def test_acknowledged_writes_survive_sigkill_of_all_nodes(cluster: Cluster):
@@ -181,7 +181,7 @@ def all_killed(cluster: Cluster, entries: list[KeyValue]) -> Iterator[float]:
     began = time.monotonic()
     cluster.kill()
     yield same(cluster, entries, began)
-    assert cluster.whole().node in NODES
+    assert cluster.await_leader().node in NODES
     if size(False, True):
         cluster.sandbox.clear()
         cluster.sandbox.gone(5)

@@ -179,7 +179,7 @@ def check(cluster: VirtualCluster, writers: list[Writer]) -> None:
     assert len(revisions) == len(set(revisions))
 
 
-class Lived(NamedTuple):
+class Simulated(NamedTuple):
     """What a history that kept every promise was about."""
 
     drawn: Counter[str]
@@ -188,11 +188,11 @@ class Lived(NamedTuple):
 
 
 @cache
-def lived(count: int, seed: int) -> Lived:
+def run_simulation(count: int, seed: int) -> Simulated:
     """Live through one history and check it; a second time would be the same again."""
     cluster, writers, trouble = history(count, seed)
     check(cluster, writers)
-    return Lived(trouble.drawn, sum(len(writer.acknowledged) for writer in writers), cluster.led().term)
+    return Simulated(trouble.drawn, sum(len(writer.acknowledged) for writer in writers), cluster.led().term)
 
 
 @pytest.mark.parametrize(
@@ -200,12 +200,12 @@ def lived(count: int, seed: int) -> Lived:
 )
 @pytest.mark.parametrize("count", [3, 5])
 def test_random_history_keeps_all_guarantees(count: int, seed: int) -> None:
-    assert sum(lived(count, seed).drawn.values()) > 10
+    assert sum(run_simulation(count, seed).drawn.values()) > 10
 
 
 def test_random_histories_are_interesting() -> None:
     """Together they acknowledge many writes, change leaders often and draw every fault."""
-    histories = [lived(3, seed) for seed in range(5)]
+    histories = [run_simulation(3, seed) for seed in range(5)]
     assert len({fault for each in histories for fault in each.drawn}) == 9
     assert sum(each.acknowledged for each in histories) > 500
     assert sum(each.term for each in histories) > 10

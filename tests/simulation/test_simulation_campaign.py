@@ -20,7 +20,7 @@ from zraft.simulation.run import Report
 BAD_SEED = 16
 
 
-def lived(plan: Plan) -> Report:
+def run_simulation(plan: Plan) -> Report:
     """Replace `run`: one seed fails if its plan has the fault `loss`."""
     report = Report(
         plan.seed, events=1_000, virtual_ms=36e5, operations=10, judged=9, hits={"loss": 2}, checked={"I5": 3}
@@ -32,8 +32,8 @@ def lived(plan: Plan) -> Report:
 
 @pytest.fixture
 def _pretended(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(campaigns, "run", lived)
-    monkeypatch.setattr(simulate, "run", lived)
+    monkeypatch.setattr(campaigns, "run", run_simulation)
+    monkeypatch.setattr(simulate, "run", run_simulation)
 
 
 def recipes(count: int) -> Iterator[Recipe]:

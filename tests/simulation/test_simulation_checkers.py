@@ -33,7 +33,7 @@ SEEN_BY = {
 """The checkers that must find each bug, in at least one seed. Others may find it too."""
 
 
-def lived(seed: int, *, bug: str = "", loss: int = 3, **changes: Any) -> tuple[PretendedCluster, Workload]:
+def run_simulation(seed: int, *, bug: str = "", loss: int = 3, **changes: Any) -> tuple[PretendedCluster, Workload]:
     plan = msgspec.structs.replace(
         draw(seed, nodes=3, faults=[]),
         clients=5,
@@ -72,7 +72,7 @@ def seen_by(cluster: PretendedCluster, operations: list[Operation]) -> set[str]:
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_all_checkers_accept_correct_system(seed: int) -> None:
-    cluster, workload = lived(seed)
+    cluster, workload = run_simulation(seed)
     operations = workload.history.operations
     judgement = judge(operations, cluster.committed, create_machines(), states={"n1": cluster.state_machines})
     assert judgement.undecided == 0
@@ -85,7 +85,7 @@ def test_all_checkers_accept_correct_system(seed: int) -> None:
 def test_expected_checkers_find_each_bug(bug: str) -> None:
     seen: set[str] = set()
     for seed in SEEDS:
-        cluster, workload = lived(seed, bug=bug, loss=10)
+        cluster, workload = run_simulation(seed, bug=bug, loss=10)
         assert cluster.wrong, "the bug has happened"
         found = seen_by(cluster, workload.history.operations)
         assert "C1" in found, f"seed {seed}: the log checker finds all bugs"
@@ -95,7 +95,7 @@ def test_expected_checkers_find_each_bug(bug: str) -> None:
 
 def test_no_checker_objects_to_correct_system() -> None:
     for seed in SEEDS:
-        cluster, workload = lived(seed)
+        cluster, workload = run_simulation(seed)
         assert seen_by(cluster, workload.history.operations) == set()
 
 
@@ -104,7 +104,7 @@ def test_no_checker_objects_to_correct_system() -> None:
 
 @pytest.fixture(scope="module")
 def truth() -> tuple[PretendedCluster, Workload]:
-    return lived(1)
+    return run_simulation(1)
 
 
 def a_write(operations: list[Operation]) -> Operation:

@@ -23,7 +23,9 @@ pytestmark = pytest.mark.medium
 CLIENT_KINDS = {"client_crash": 0.1, "client_gives_up": 0.2, "client_idle": 0.05}
 
 
-def lived(seed: int = 0, *, loss: int = 5, until: float = 1_000, **changes: Any) -> tuple[PretendedCluster, Workload]:
+def run_simulation(
+    seed: int = 0, *, loss: int = 5, until: float = 1_000, **changes: Any
+) -> tuple[PretendedCluster, Workload]:
     plan = msgspec.structs.replace(draw(seed, nodes=3, faults=[]), clients=6, keys=3, session_ttl_ms=400)
     plan = msgspec.structs.replace(plan, client_think_ms=10, client_timeout_ms=20, **changes)
     cluster = PretendedCluster(plan, loss=loss)
@@ -40,7 +42,7 @@ def endings(workload: Workload) -> Counter[Ending]:
 
 
 def test_finished_workload_ends_all_requests() -> None:
-    cluster, workload = lived()
+    cluster, workload = run_simulation()
     assert not workload.pending
     assert endings(workload)[Ending.OK] > 100
     newest = max(each.invoked_ms for each in workload.history.operations if each.kind is not Kind.OPEN)
@@ -52,12 +54,12 @@ def test_finished_workload_ends_all_requests() -> None:
 
 @pytest.mark.parametrize("faults", [{}, {"duplicate": 0.1}, CLIENT_KINDS, {"duplicate": 0.1, **CLIENT_KINDS}])
 def test_history_is_true(faults: dict[str, float]) -> None:
-    cluster, workload = lived(3, faults=faults, loss=15)
+    cluster, workload = run_simulation(3, faults=faults, loss=15)
     judge(workload.history.operations, cluster.committed, create_machines(), states={LEADER: cluster.state_machines})
 
 
 def test_repeated_batch_is_identical() -> None:
-    cluster, _ = lived(loss=25)
+    cluster, _ = run_simulation(loss=25)
     batches: dict[tuple[int, int], Batch] = {}
     repeated = 0
     for _, _, request, batch in cluster.requests:
@@ -74,13 +76,13 @@ def test_repeated_batch_is_identical() -> None:
 
 def test_clients_follow_and_remember_leader_hints(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(clients, "SOURCES", (1, 0, 0))  # Only queries for the leader.
-    cluster, _ = lived(loss=0)
+    cluster, _ = run_simulation(loss=0)
     asked = Counter(node for _, node, _, _ in cluster.requests)
     assert asked[LEADER] > 5 * asked[OTHER] > 0
 
 
 def test_closed_loop_clients_send_one_request_at_a_time() -> None:
-    _, workload = lived()
+    _, workload = run_simulation()
     most: Counter[bytes] = Counter()
     for number, each in enumerate(workload.history.operations):
         others = [
@@ -95,7 +97,7 @@ def test_closed_loop_clients_send_one_request_at_a_time() -> None:
 
 
 def test_client_faults_happen_and_are_counted() -> None:
-    cluster, workload = lived(faults=CLIENT_KINDS, loss=20, until=3_000)
+    cluster, workload = run_simulation(faults=CLIENT_KINDS, loss=20, until=3_000)
     assert all(cluster.hits[kind] > 5 for kind in CLIENT_KINDS), cluster.hits
     assert any(each.client.endswith(b".2") for each in workload.history.operations), "one has crashed and begun again"
     assert endings(workload)[Ending.UNKNOWN] > 5
@@ -104,7 +106,7 @@ def test_client_faults_happen_and_are_counted() -> None:
 
 
 def test_no_operation_fails_for_certain_with_duplicates() -> None:
-    _, workload = lived(faults={"duplicate": 0.1, "client_gives_up": 0.3, "client_idle": 0.1}, loss=20)
+    _, workload = run_simulation(faults={"duplicate": 0.1, "client_gives_up": 0.3, "client_idle": 0.1}, loss=20)
     assert endings(workload)[Ending.FAILED] == 0
 
 
@@ -119,16 +121,16 @@ def test_no_client_faults_after_the_last_fault() -> None:
 
 
 def test_reply_without_request_is_a_violation() -> None:
-    cluster, _ = lived()
+    cluster, _ = run_simulation()
     cluster.damaged(b"c1.1")
     with pytest.raises(Violation, match="I20"):
         cluster.unasked(b"c1.1")
 
 
 def test_same_seed_gives_same_history() -> None:
-    first, second = (lived(4)[1].history.operations for _ in range(2))
+    first, second = (run_simulation(4)[1].history.operations for _ in range(2))
     assert first == second
-    assert lived(5)[1].history.operations != first
+    assert run_simulation(5)[1].history.operations != first
 
 
 def test_history_orders_all_invocations_and_returns() -> None:
@@ -191,7 +193,7 @@ class Forgetful(Counting):
 
 @pytest.mark.parametrize("name", ["Counting", "Mute"])
 def test_user_machine_is_used_and_checked(name: str) -> None:
-    cluster, workload = lived(machine=f"{__name__}:{name}")
+    cluster, workload = run_simulation(machine=f"{__name__}:{name}")
     own = [each for each in workload.history.operations if each.machine == USER_MACHINE]
     assert len(own) > 50
     judge(workload.history.operations, cluster.committed, create_machines(f"{__name__}:{name}"))
@@ -204,7 +206,7 @@ def test_user_machine_is_used_and_checked(name: str) -> None:
 
 
 def test_nondeterministic_machine_is_detected() -> None:
-    cluster, workload = lived(machine=f"{__name__}:Forgetful")
+    cluster, workload = run_simulation(machine=f"{__name__}:Forgetful")
     with pytest.raises(Violation, match="C1"):
         judge(workload.history.operations, cluster.committed, create_machines(f"{__name__}:Forgetful"))
 

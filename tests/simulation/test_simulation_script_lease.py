@@ -40,7 +40,7 @@ def plan(seed: int, **changes: Any) -> Plan:
     return msgspec.structs.replace(drawn, **(calm | TIMEOUTS_MS | {"clock_drift": 0.2, "grace_ms": GRACE_MS} | changes))
 
 
-def lived(plan: Plan) -> Simulation:
+def run_simulation(plan: Plan) -> Simulation:
     """Run both phases of a plan; a violation is raised."""
     simulation = Simulation(plan)
     live(simulation, Workload(simulation.context))
@@ -165,7 +165,7 @@ def endless(patch: Patch) -> None:
 def test_scripts_never_overlap_within_clock_bound(monkeypatch: Patch) -> None:
     endless(monkeypatch)
     faults = LEADER_CHANGES | CLOCKS
-    total = sum_of([lived(plan(seed, leader_mode="service", faults=faults)) for seed in SEEDS])
+    total = sum_of([run_simulation(plan(seed, leader_mode="service", faults=faults)) for seed in SEEDS])
     assert all(total[kind] > 10 for kind in faults), total
     assert total["starts"] > 20
 
@@ -226,7 +226,7 @@ SUSPENDED = {"suspend": 300.0, "kill": 3_000.0}
 def test_suspended_machine_overlaps_and_is_allowed_to(monkeypatch: Patch) -> None:
     endless(monkeypatch)
     plans = [plan(seed, leader_mode="service", faults=SUSPENDED) for seed in SEEDS]
-    total = sum_of([lived(each) for each in plans])
+    total = sum_of([run_simulation(each) for each in plans])
     assert total["suspend"] > 10 and total["starts"] > 10
     monkeypatch.setattr(LeaderScripts, "suspended", lambda scripts, guard: None)
     assert "I23" in {run(each).broken for each in plans}
@@ -238,7 +238,7 @@ FALSE_NOTICES = {"forged_notice": 30.0, "old_notice": 30.0, "isolate": 900.0, "p
 
 
 def test_forged_and_repeated_notices_have_no_effect() -> None:
-    total = sum_of([lived(plan(seed, faults=FALSE_NOTICES)) for seed in range(4)])
+    total = sum_of([run_simulation(plan(seed, faults=FALSE_NOTICES)) for seed in range(4)])
     assert total["forged_notice"] > 100 and total["old_notice"] > 100 and total["starts"] > 20
 
 
@@ -279,5 +279,5 @@ def test_lost_notices_only_delay_the_next_lease() -> None:
 
 def test_cluster_makes_progress_without_notices(monkeypatch: Patch) -> None:
     monkeypatch.setattr(guard.SimulatedGuard, "_send", lambda guard, notice: None)
-    total = sum_of([lived(plan(seed, faults=LEADER_CHANGES)) for seed in SEEDS])
+    total = sum_of([run_simulation(plan(seed, faults=LEADER_CHANGES)) for seed in SEEDS])
     assert total["starts"] > 10

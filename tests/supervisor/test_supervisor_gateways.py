@@ -68,7 +68,7 @@ def test_own_commands_and_page_start_no_waiting_gateway(clusters: Cluster) -> No
     ]  # fmt: skip
     assert answers(moved)
     eventually("only that one has loaded", lambda: states(clusters) == ["running", "waiting", "running"])
-    clusters.end_whole(3)
+    clusters.stop_and_check(3)
 
 
 def test_waiting_gateway_ignores_edits_that_no_restart_has_applied(clusters: Cluster) -> None:
@@ -81,7 +81,7 @@ def test_waiting_gateway_ignores_edits_that_no_restart_has_applied(clusters: Clu
         with urllib.request.urlopen(f"http://127.0.0.1:{waiting}/health", timeout=SOON_S) as answer:
             assert answer.status == 200
     clusters.file.write_text(applied)
-    clusters.end_whole(3)
+    clusters.stop_and_check(3)
 
 
 def test_gateways_run_beside_the_nodes(clusters: Cluster) -> None:
@@ -101,12 +101,12 @@ def test_gateways_run_beside_the_nodes(clusters: Cluster) -> None:
         "it was started again", lambda: gateways(clusters).get(f"127.0.0.1:{port}", 0) not in (0, *before.values())
     )
     eventually("it answers again", lambda: answers(port))
-    clusters.end_whole(3)
+    clusters.stop_and_check(3)
 
     assert f"http://127.0.0.1:{port} (n1)" in clusters.run("cluster", "up", "--detach").stdout
     assert list(gateways(clusters)) == [f"127.0.0.1:{port}"]
     pids = list(gateways(clusters).values())
-    clusters.end_whole(3)
+    clusters.stop_and_check(3)
     assert not any(map(alive, pids))
 
 

@@ -68,7 +68,7 @@ def test_quick_start_lock_watch_and_snapshot(system):
     system.printed("leads zraft in term")
     system.run("kv", "put", "greeting", "hello")
     system.lines.clear()
-    system.say("kill", "leader")
+    system.control_line("kill", "leader")
     assert system.run("kv", "get", "greeting").stdout.strip() == "hello"
     system.printed("leads zraft in term")
     leader = system.leader()
@@ -81,10 +81,10 @@ def test_quick_start_lock_watch_and_snapshot(system):
     system.run("snapshot", "save", "backup")
     assert "machine   kv: " in system.run("snapshot", "inspect", "backup").stdout
     assert "is in use" in system.run("log", "verify", f".zraft/data/{leader}").stderr
-    assert "paused" in system.say("pause", "follower")
+    assert "paused" in system.control_line("pause", "follower")
     warnings = json.loads(system.run("hooks", "check", "--json").stdout)["warnings"]
     assert any("leaves the group" in each for each in warnings) == system.is_bare
-    system.end_whole(5)  # The test has not collected the supervisor, so that is a zombie by then.
+    system.stop_and_check(5)  # The test has not collected the supervisor, so that is a zombie by then.
 
 
 def test_scripts_end_by_their_group_and_nodes_with_supervisor(system):
@@ -93,7 +93,7 @@ def test_scripts_end_by_their_group_and_nodes_with_supervisor(system):
     lead = script(system, "trap '' TERM; sleep 600 & echo $! >> pids")
     system.ready("--leader-script", lead)
     (first,) = noted(system, 1)
-    system.say("kill", "leader")
+    system.control_line("kill", "leader")
     noted(system, 2)
     assert not alive(first)
     system.end(signal.SIGKILL)

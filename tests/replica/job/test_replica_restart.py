@@ -98,8 +98,8 @@ def test_restart_says_why_not(ask, why):
 
 def serving():
     hooks = scheduler({"leader": Program(("/job",), mode=Mode.SERVICE)})
-    hooks.see(LEADS)
-    hooks.hear(kind="started", seq=1, pid=5)
+    hooks.observe_now(LEADS)
+    hooks.report_now(kind="started", seq=1, pid=5)
     return hooks
 
 
@@ -113,22 +113,22 @@ def test_old_run_neither_fails_nor_is_checked_while_it_ends():
 
     assert not fails(0)
     hooks.restart(LEADS)
-    hooks.hear(kind="exited", seq=1, exit_code=None, signal=15, left=[6])
+    hooks.report_now(kind="exited", seq=1, exit_code=None, signal=15, left=[6])
     assert not fails(1)
     hooks.ended(1, 1)
     assert not hooks.life.take_transfer_request() and hooks.last_run(0).state == "ended"
-    hooks.hear(kind="started", seq=2, pid=7)
+    hooks.report_now(kind="started", seq=2, pid=7)
     assert fails(1) and hooks.leader_hook.last.pid == 7
 
 
 def test_checks_count_again_after_a_handover_during_the_restart():
     hooks = serving()
     hooks.restart(LEADS)
-    assert hooks.see(following(2)) == [{"kind": "end"}] and not hooks.node_condition.check_context.is_restarting
+    assert hooks.observe_now(following(2)) == [{"kind": "end"}] and not hooks.node_condition.check_context.is_restarting
 
 
 def test_colours_are_dropped_and_other_escapes_stay():
-    event = serving().hear(kind="output", seq=1, stream="stdout", line="\x1b[1;38:5:2mgreen\x1b(B\x1b[m \x1b[2J")
+    event = serving().report_now(kind="output", seq=1, stream="stdout", line="\x1b[1;38:5:2mgreen\x1b(B\x1b[m \x1b[2J")
     assert event.line == "green \x1b[2J"
 
 
@@ -143,10 +143,10 @@ def test_release_that_cannot_start_leaves_the_old_run_alone(ask, tmp_path):
 @pytest.mark.parametrize(("left", "is_refused"), [([], True), ([7], False)])
 def test_start_script_without_a_process_has_nothing_to_restart(left, is_refused):
     hooks = scheduler({"leader": Program(("/start",))})
-    (order,) = hooks.see(LEADS)
-    hooks.hear(kind="started", seq=order["seq"], pid=1)
+    (order,) = hooks.observe_now(LEADS)
+    hooks.report_now(kind="started", seq=order["seq"], pid=1)
     assert not hooks.leader_hook.is_start_script
-    hooks.hear(kind="exited" if left else "ended", seq=order["seq"], exit_code=0, reason="exit", left=left)
+    hooks.report_now(kind="exited" if left else "ended", seq=order["seq"], exit_code=0, reason="exit", left=left)
     assert hooks.leader_hook.is_start_script is is_refused
 
 
