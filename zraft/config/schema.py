@@ -245,7 +245,7 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     check_permissions: bool = True
     """Whether to refuse programs that other users could replace; False for a file system without owners and modes."""
     backoff_max_ms: Milliseconds | None = None
-    """The longest wait before a node runs its failed leader program again; None: 10 s for a service, else 5 min."""
+    """The longest wait before a node runs its failed job again; None: 10 s for a service, else 5 min."""
     stop_grace_ms: Milliseconds | None = None
     """How long the job may take to exit at a planned stop; None: `grace_ms`. After a fault, `grace_ms` applies."""
     power_off: str | HookProgram | None = None
@@ -266,7 +266,7 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return "retry" if event != "leader" and program.on_failure != "ignore" else program.on_failure
 
     def timeout_of(self, event: str) -> int | None:
-        """Return the time limit of the program for `event`; None for a leader program, unless it is a oneshot."""
+        """Return the timeout of the hook for `event`; None for a leader hook, unless it is a oneshot."""
         program = self.program(event)
         if program is not None and program.timeout_ms is not None:
             return program.timeout_ms
@@ -283,7 +283,7 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def short_stopping_ms(self) -> int:
-        """Longest time for scripts once no stop grace applies: the leader script is ended, then the cleanup runs.
+        """The longest time for hooks once no stop grace applies: the job is ended, and then the cleanup runs.
 
         The cleanup is `stop` or `follower`. Both are counted, because `follower` may still be running when
         the stop begins.
