@@ -67,6 +67,7 @@ class LockWatch:
         self._closed = Event()
         info = path.lstat()
         self._file = info.st_dev, info.st_ino
+        """What identifies the locked file, whatever its name."""
         Thread(target=self._run, name="lock watch", daemon=True).start()
 
     def look(self) -> str:
@@ -156,6 +157,7 @@ def keep_owner(new: int | Path, old: Path) -> bool:
         if error.errno not in (errno.EPERM, errno.EINVAL):  # The second is for an id outside the user namespace.
             raise
         # After ``chown -R USER`` the group is still root's. It matters only if it has rights of its own.
+        # So this compares the permission bits of the group with those of all other users.
         return wanted.st_uid == found.st_uid and wanted.st_mode >> 3 & 0o7 == wanted.st_mode & 0o7
     return True
 
@@ -185,6 +187,7 @@ def why_unwritable(error: OSError) -> str:
 
 
 _never_recreated: set[Path] = set()
+"""The directories that were given to `never_recreate`."""
 
 
 def never_recreate(*directories: str | Path) -> None:

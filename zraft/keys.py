@@ -17,6 +17,7 @@ _FINGERPRINT_BYTES = 4
 _BASE64 = re.compile(r"[A-Za-z0-9+/]{43}=")
 _HEXADECIMAL = re.compile(r"[0-9A-Fa-f]{64}")
 _Z85 = re.compile(r"[!#-&(-+\--:<-\[\]^a-{}]{40}")
+"""A key in Z85, the encoding of ZeroMQ: 40 characters from its alphabet of 85."""
 _Z85_DIFFERENT_MIN = 18
 """The least number of distinct characters in a key.
 
@@ -52,6 +53,7 @@ def new_pair() -> KeyPair:
     import zmq  # noqa: PLC0415 - as above
 
     check_curve()
+    # libzmq returns the public and the secret key. `pair_of` derives the former again, and encodes both in base64.
     return pair_of(zmq.curve_keypair()[1].decode())
 
 
@@ -74,7 +76,7 @@ def read_key(text: str) -> str:
         It is none of these. The message does not show the text, which may be most of a secret.
     """
     if _BASE64.fullmatch(text):
-        return as_text(as_bytes(text))  # The last letter has two bits to spare.
+        return as_text(as_bytes(text))  # The last letter has two unused bits, so a key has several spellings.
     if _HEXADECIMAL.fullmatch(text):
         return as_text(bytes.fromhex(text))
     if _Z85.fullmatch(text):

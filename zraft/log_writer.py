@@ -31,6 +31,7 @@ class RotatingFile:
     def __init__(self, path: Path, bytes_max: int, redirected: tuple[int, ...] = ()) -> None:
         self._path = path
         self._descriptor = named_files.descriptor_of(path)
+        """The open descriptor that the path names, as ``/dev/stdout`` does; None for an ordinary path."""
         self._bytes_max = bytes_max
         self._redirected = redirected
         self._fd: int | None = None
@@ -67,7 +68,11 @@ class RotatingFile:
 
 
 class LogWriter:
-    """Writes lines to a descriptor or a file. `failed` is called in the thread with the first error of a series."""
+    """Writes lines to a descriptor or a file. `failed` is called in the thread with the first error of a series.
+
+    `write` queues a line, and a thread writes it. A line is *dropped* if the queue is full, and the thread counts it as
+    *lost* when it gets to that place. Lines whose write fails are lost too. `_changed` guards the queue.
+    """
 
     def __init__(self, output: int | RotatingFile, failed: Callable[[OSError], None] = lambda _: None) -> None:
         self._output = output
@@ -135,6 +140,7 @@ class LogWriter:
                 return None if self._is_closed else b""
             dropped, lines = self._waiting.popleft()
             self._lost += dropped
+            # Each item of the queue is (lines dropped before it, line).
             # Add further lines, but stop before one that follows dropped lines: their notice must come first.
             while (
                 self._waiting and not self._waiting[0][0] and len(lines) + len(self._waiting[0][1]) <= select.PIPE_BUF

@@ -21,7 +21,9 @@ STANDARD = Path("-")
 GZIP = b"\x1f\x8b"
 """How a file that gzip has compressed begins."""
 _OUTPUT = 1
+"""The descriptor of standard output."""
 _LINKS_MAX = 40
+"""How many symbolic links are followed, as in Linux."""
 
 
 class WholeOutput(io.FileIO):
@@ -151,6 +153,7 @@ def is_standard_output(path: Path) -> bool:
     descriptor = descriptor_of(path)
     try:
         there = path.stat() if descriptor is None else os.fstat(descriptor)
+        # Or it is the same file under another name. That does not count for a device, such as a terminal.
         return descriptor == _OUTPUT or (not stat.S_ISCHR(there.st_mode) and os.path.samestat(there, os.fstat(_OUTPUT)))
     except OSError:  # Opening it tells why.
         return False

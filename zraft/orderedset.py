@@ -76,26 +76,33 @@ class OrderedSet(MutableSet[Item]):
     def symmetric_difference_update(self, other: Iterable[Item]) -> None:
         """Remove the items that the other has too, and add its remaining items."""
         for each in OrderedSet(other):
-            (self.discard if each in self else self.add)(each)
+            if each in self:
+                self.discard(each)
+            else:
+                self.add(each)
 
     def union(self, *others: Iterable[Item]) -> Self:
         """Return a copy after `update`."""
-        (result := self.copy()).update(*others)
+        result = self.copy()
+        result.update(*others)
         return result
 
     def intersection(self, *others: Iterable[Any]) -> Self:
         """Return a copy after `intersection_update`."""
-        (result := self.copy()).intersection_update(*others)
+        result = self.copy()
+        result.intersection_update(*others)
         return result
 
     def difference(self, *others: Iterable[Any]) -> Self:
         """Return a copy after `difference_update`."""
-        (result := self.copy()).difference_update(*others)
+        result = self.copy()
+        result.difference_update(*others)
         return result
 
     def symmetric_difference(self, other: Iterable[Item]) -> Self:
         """Return a copy after `symmetric_difference_update`."""
-        (result := self.copy()).symmetric_difference_update(other)
+        result = self.copy()
+        result.symmetric_difference_update(other)
         return result
 
     def issubset(self, other: Iterable[Any]) -> bool:
@@ -153,6 +160,7 @@ def _text_of(item: Any) -> str:
     """Return a text for sorting that stays the same when the fields of a record are reordered."""
     if isinstance(item, tuple):
         return f"({', '.join(map(_text_of, item))})"
+    # The attributes in which dataclasses, msgspec, attrs and pydantic list the fields of a class.
     tables = ("__dataclass_fields__", "__struct_fields__", "__attrs_attrs__", "model_fields")
     names = {getattr(field, "name", field) for table in tables for field in getattr(type(item), table, ())}
     if not names:
@@ -166,6 +174,7 @@ def _in_order(items: Iterable[Any]) -> Iterable[Any]:
         return items
     by_text = sorted(items, key=_text_of)
     try:
+        # Starting from `by_text` makes the result the same on every node, even if the items are only partly ordered.
         return sorted(by_text)
     except TypeError:  # The items have no order of their own.
         return by_text

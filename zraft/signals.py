@@ -51,6 +51,7 @@ class StopSignals:
         self.cluster_stops = False
         """Whether `CLUSTER_STOPS` was received since this was last reset; only after `catch_cluster_stop`."""
         self._fd, self._waker = pipe()
+        """The end to poll for reading, and the end to which Python writes when a signal arrives."""
         self._previous_handlers: dict[int, Any] = {}
 
     def catch(self, also: Iterable[int] = ()) -> None:

@@ -10,7 +10,9 @@ from typing import AnyStr
 from unicodedata import east_asian_width
 
 _CONTROLS = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
+"""A table for `str.translate` that escapes all control characters but tab and newline."""
 _ONE_LINE = _CONTROLS | {ord("\n"): "\\n", ord("\t"): " "} | {code: f"\\u{code:04x}" for code in (0x2028, 0x2029)}
+"""The same, but it also replaces those two, and Unicode's separators of lines and paragraphs."""
 
 
 def one_line(text: str) -> str:
@@ -23,6 +25,7 @@ def one_line(text: str) -> str:
 
 def common_prefix(one: AnyStr, other: AnyStr) -> AnyStr:
     """Return the longest beginning that two texts share. A binary search finds its length."""
+    # The key is False for each position within the common beginning, and True from the first difference on.
     return one[: bisect_left(range(len(one)), True, key=lambda end: not other.startswith(one[: end + 1]))]
 
 
@@ -47,6 +50,7 @@ def fit(text: str, width: int) -> str:
         return text
     used = 0
     for position, character in enumerate(text):
+        # Wide (W) and fullwidth (F) characters take two columns.
         used += 2 if east_asian_width(character) in "WF" else 1
         if used > width:
             return _cut(text[:position], width)
@@ -85,6 +89,7 @@ def spoken(seconds: float) -> str:
 def size_text(size: int) -> str:
     """Return a number of bytes with a unit, and about three digits: 512 B, 1.5 MiB, 1 GiB."""
     units = ("B", "KiB", "MiB", "GiB", "TiB")
+    # Each unit is 10 bits larger than the one before.
     power = min(max(0, size.bit_length() - 1) // 10, len(units) - 1)
     number = size / (1 << 10 * power)
     return f"{number:.1f}".removesuffix(".0") + f" {units[power]}"

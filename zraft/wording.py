@@ -147,7 +147,7 @@ def timeline_for_display(text: str) -> str:
 
 def entry_for_display(kind: str, text: str) -> tuple[str, str]:
     """Return the kind and the text of a log entry in the vocabulary of the manual."""
-    if kind == "office":
+    if kind == "office":  # The stored name for entries about the job and its script lease.
         return "job", _translated(text, _JOB_ENTRIES)
     return kind, _translated(text, _OTHER_ENTRIES.get(kind, {}))
 
@@ -159,7 +159,9 @@ def log_line_for_display(message: str) -> str:
 
 def _translated(text: str, table: Mapping[str, str], depth: int = _DEPTH_MAX) -> str:
     """Return the translation of the first template in `table` that matches all of `text`; else `text` itself."""
-    for sent, shown in table.items() if depth else ():
+    if not depth:
+        return text
+    for sent, shown in table.items():
         if found := _pattern(sent).fullmatch(text):
             values = found.groupdict()
             nested = {name: _translated(values[name], table, depth - 1) for name in _NESTED if name in values}

@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from pathlib import Path
 from threading import Barrier
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -60,3 +62,13 @@ def test_cut_links_asks_nodes_in_parallel(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(faults, "ask_nodes", ask_nodes)
     settings = config.load(Path(__file__).parents[2] / "config" / "cluster.yaml")
     assert faults.cut_links(settings, between(NODES, [["n1"]]), NODES) == NODES
+
+
+def test_isolating_a_node_keeps_earlier_cuts(monkeypatch: pytest.MonkeyPatch) -> None:
+    cuts = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
+    answers = {node: SimpleNamespace(cut_off_from=others) for node, others in cuts.items()}
+    monkeypatch.setattr(faults, "resolve_role", lambda settings, role: "n2")
+    monkeypatch.setattr(faults, "ask_all", lambda settings: (settings, answers))
+    monkeypatch.setattr(faults, "rows_of", lambda settings: {})
+    monkeypatch.setattr(faults, "partition", lambda settings, rows, groups, one_way: " | ".join(groups))
+    assert faults.carry_out(Mock(), "isolate", "leader") == "n2 | n1 | n3"

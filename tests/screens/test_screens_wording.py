@@ -54,3 +54,8 @@ def test_handover_during_job_set_is_explained():
     line = Happening(0, "n1", "elected leader in term 2 (n2 handed over, since the job was not yet set there)")
     shown = "n1  elected leader in term 2 (n2 handed over, because other nodes got the job first)"
     assert brief_text(line, 2, has_clock=False) == shown
+
+
+def test_reason_that_is_nested_too_deeply_stays_as_it_is() -> None:
+    reason = "another node that can lead: " * 2_000 + "it has no leader script"
+    assert for_display(reason) == reason

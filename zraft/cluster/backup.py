@@ -21,6 +21,7 @@ def write_padded(config: Config, file: IO[bytes], *, node: NodeId | None, timeou
     """
     fetch_state(config, partial(write_pieces, file, config.cluster_id), node=node, timeout_s=timeout_s)
     size = file.seek(0, os.SEEK_END)
+    # ``-size % SECTOR_BYTES`` is the number of bytes up to the next whole sector.
     size += file.write(bytes(-size % SECTOR_BYTES))
     return size
 
@@ -33,10 +34,12 @@ def write_pieces(file: IO[bytes], cluster_id: int, arriving: Iterator[BackupPiec
     first = next(arriving)
     file.seek(0)
     file.truncate()
+    # Leave room for the head.
     file.write(bytes(data_offset(first.membership)))
     for last in chain([first], arriving):
         file.write(last.data)
     assert last.sha256 is not None, "the last piece has the checksum"
+    # `last` is now the last piece, and `last.last` the last log entry that the backup covers.
     snapshot = Snapshot(last.last, last.time_ms, last.membership, last.offset + len(last.data), last.sha256)
     file.seek(0)
     file.write(encode_head(cluster_id, snapshot))

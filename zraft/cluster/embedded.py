@@ -33,6 +33,8 @@ from zraft.system.descriptors import is_readable
 from zraft.wire import decoding
 
 MAIN = "__main__"
+"""The module of the Python script that the user has started."""
+# The program of the child. It sets the search path before it imports zraft.
 _BOOT = (
     "import json, sys; order = json.loads(sys.stdin.buffer.readline()); sys.path[:] = order['first_path'];"
     " from zraft.cli.embedded import main; main(order)"
@@ -51,6 +53,7 @@ class Order(msgspec.Struct):
     config: Config
     node: NodeId
     parent: int
+    """The process id of the program. The child ends with it."""
     reports: int
     """The descriptor of the pipe."""
     first_path: list[str]
@@ -61,6 +64,7 @@ class Order(msgspec.Struct):
     main_module: str | None
     """The name of `MAIN`, if the program was started with ``python -m``."""
     resets: bool
+    """Whether clients may empty the state machines, as the pytest plugin does."""
 
 
 class Report(msgspec.Struct):
@@ -291,6 +295,7 @@ class _Child:
             if is_readable(reading, 0 if has_ended else _LOOK_EVERY_S):
                 data += (more := os.read(reading, _READ_BYTES))
                 has_ended = not more
+            # A report without an error means that the node is up.
             if not self.is_up and data.startswith(msgspec.json.encode(Report())):
                 self.is_up = True
                 self.settled.set()
@@ -305,6 +310,7 @@ class _Child:
             return kind(f"{self._node}: {report.message}")
         if code == 0 and self.is_up and not self._sent:  # As when systemd stops all processes of a service.
             logging.getLogger("zraft").warning("%s was stopped by a signal from outside", self._node)
+        # A process that a signal has killed has the negative number of that signal as its code.
         if -code in self._sent or (code == 0 and self.is_up):
             return None
         return ZraftError(f"{self._node} has ended: {describe_exit(code, '')}; see {self.log}")
@@ -314,6 +320,7 @@ def _order(config: Config, node: NodeId, reports: int, resets: bool) -> Order:
     spec = getattr(sys.modules[MAIN], "__spec__", None)
     path = [os.path.abspath(each) for each in sys.path if isinstance(each, str)]
     standard = sysconfig.get_path("stdlib")
+    # The sort is stable, and False comes first: so the standard library moves to the front.
     first_path = sorted(path, key=lambda each: each not in (standard, os.path.join(standard, "lib-dynload")))
     module = spec.name if spec is not None and spec.name != MAIN else None
     return Order(config, node, os.getpid(), reports, first_path, path, _loaded_modules(config), module, resets)
@@ -323,6 +330,7 @@ def _loaded_modules(config: Config) -> dict[str, str | list[str]]:
     """Return where this process has found the modules of the state machines, and the packages above them."""
     found: dict[str, str | list[str]] = {}
     for class_path in config.machines.values():
+        # For "a.b.c:Class", the names are "a", "a.b" and "a.b.c".
         for name in accumulate(class_path.partition(":")[0].split("."), "{}.{}".format):
             module = sys.modules.get(name)
             file = getattr(module, "__file__", None)

@@ -1,6 +1,9 @@
 """Fault injection: `zraft cluster partition`, `isolate` and `heal`, and the faults of the live page and the monitor.
 
 A link is *cut* by telling the nodes at its ends to drop each other's messages. Every command replaces all earlier cuts.
+
+A *side* is a group of nodes whose links to each other stay intact. A *role* is ``leader`` or ``follower``, given in
+place of a name.
 """
 
 from collections.abc import Container, Mapping, Sequence
@@ -60,12 +63,14 @@ def carry_out(settings: Config, verb: str, node: str) -> str:
         grace_s = stop_grace_s(rows_of(settings).values()) if verb in ("stop", "restart") else 0
         with ControlClient.of(settings) as control:
             return control.ask(verb, node, timeout_s=patience_s(settings) + grace_s).message
-    node, answers = resolve_role(settings, node), ask_all(settings)[1]
+    node = resolve_role(settings, node)
+    _, answers = ask_all(settings)
     sides = groups_of({name: frozenset(each.cut_off_from if each else ()) for name, each in answers.items()})
     # The present groups without this node, the largest first.
     others = sorted(filter(None, ([name for name in side if name != node] for side in sides)), key=len, reverse=True)
     if verb == "reconnect" and len(others) <= 1:
         return heal(settings, rows_of(settings))
+    # The node gets a side of its own, or joins the largest one.
     sides = [[node], *others] if verb == "isolate" else [[node, *others[0]], *others[1:]]
     return partition(settings, rows_of(settings), [",".join(side) for side in sides], one_way=False)
 
@@ -74,6 +79,7 @@ def partition(settings: Config, rows: Rows, groups: Sequence[str], *, one_way: b
     """Cut the links between groups of nodes, each given as ``n1,n2`` or by roles; return a line about it."""
     nodes = _all_nodes(settings)
     sides = [[name.strip() for name in group.split(",") if name.strip()] for group in groups]
+    # Resolve all roles in one call, and then deal the names out to their groups again.
     resolved = iter(resolve_roles(settings, [name for side in sides for name in side]))
     sides = [[next(resolved) for _ in side] for side in sides]
     note = _apply(settings, rows, links_between(nodes, sides, one_way=one_way))
@@ -161,6 +167,7 @@ def cut_links(config: Config, links: Links, not_running: Container[NodeId] = ())
     """
 
     def send(node: NodeId) -> Reply | None:
+        # The node drops its messages to `lost_to`, and those from `deaf_to`.
         lost_to, deaf_to = (tuple(sorted(nodes)) for nodes in links[node])
         request = partial(LinkFaults, lost_to=lost_to, deaf_to=deaf_to)
         return ask_nodes(config, request, nodes=[node], timeout_s=ANSWER_S)[node]

@@ -94,6 +94,7 @@ def _text_if_any(file: Path) -> str | None:
 
 
 def _replace(file: Path, text: str) -> None:
+    """Write `text` into the configuration file, unless the file has it already."""
     FileBase(file).remember(text)
     if text != read_text(file, "the configuration"):
         rewrite(file, text)
@@ -105,5 +106,6 @@ def _save_record(file: Path, edit: JobEdit, record: JobRecord | None) -> None:
         job_record.save(file, record, edit.job_line.cwd)
     elif edit.leader is not None:
         saved = scripts_of(load_file_alone(str(file)).hooks)
+        # Only a hook that inherits the environment, as that of ``-- CMD`` does, uses the record.
         if not any(each.inherit_env for each in saved.values()):
             job_record.forget(file)

@@ -31,6 +31,8 @@ from zraft.wire.requests import Batch
 def create(machine: Machine, cluster: str) -> tuple[Config, Token]:
     """Write the files of a new cluster; return its configuration and its first token.
 
+    `machine` describes this host and its node. The cluster secret and the join token are a key pair each.
+
     Raises
     ------
     ConfigError
@@ -81,6 +83,7 @@ def _write_log(settings: Config, endpoints: Endpoints, first_token: keys.Create)
     )
     create_from_entries(
         settings.data_directory(node),
+        # All entries have the term 1 and the time 0.
         [Entry(1, index, kind, 0, data) for index, (kind, data) in enumerate(contents, 1)],
         cluster_id=settings.cluster_id,
         node=node,

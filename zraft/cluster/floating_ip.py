@@ -46,10 +46,10 @@ def obstacle(addresses: Sequence[FloatingIp], of_cluster: Iterable[str] | None) 
     interfaces = read_interfaces()
     if why := next(filter(None, (each.why_own(interfaces) for each in addresses)), ""):
         return AddressError(f"--floating-ip: {why}", "choose an address that no host has, or first remove it there")
-    known = {text.partition("/")[0] for text in of_cluster or ()}
-    new = [each for each in addresses if of_cluster is not None and str(each.address.ip) not in known]
+    cluster_ips = {text.partition("/")[0] for text in of_cluster or ()}
+    to_probe = [each for each in addresses if of_cluster is not None and str(each.address.ip) not in cluster_ips]
     try:
-        taken = in_use({each.address.ip: each.choose(interfaces) for each in new}, own_macs(interfaces))
+        taken = in_use({each.address.ip: each.choose(interfaces) for each in to_probe}, own_macs(interfaces))
     except OSError as error:
         problem = f"--floating-ip: cannot ask whether the address is free: {error.strerror}"
         return AddressError(problem, "check its link")
@@ -64,8 +64,8 @@ def _check_rights() -> None:
     if not (status := status_fields(os.getpid())):
         raise ConfigError("needs Linux with /proc; write your own hooks: zraft help leader-scripts")
     # The programs of a user other than root inherit only the ambient capabilities.
-    held = int(status.get("CapAmb" if os.geteuid() else "CapEff", "0"), 16)
-    if missing := [name for name, bit in CAPABILITIES.items() if not held >> bit & 1]:
+    capability_bits = int(status.get("CapAmb" if os.geteuid() else "CapEff", "0"), 16)
+    if missing := [name for name, bit in CAPABILITIES.items() if not capability_bits >> bit & 1]:
         fix = "run this command as root, with sudo" if os.geteuid() else "in a container, add that with --cap-add"
         raise ConfigError(f"needs {' and '.join(missing)} to add and announce the address; {fix}")
 
@@ -81,6 +81,8 @@ def with_hooks(text: str, settings: Config, addresses: Sequence[FloatingIp], edi
     before = Job.of(settings.hooks)
     after = replace(edit, floating_ips=tuple(map(str, addresses))).apply(before)
     is_new = before.floating_ips is None  # A repeated join keeps the user's own limits.
+    # A new job that only holds addresses gets short timeouts, for a fast failover. It does not get those that the user
+    # has chosen with a flag, or that would not fit election and heartbeat timings of the user.
     limits = dict(SHORT_LIMITS) if is_new and after.has_only_ips else {}
     if edit.grace_s is not None:
         limits.pop("grace_ms", None)

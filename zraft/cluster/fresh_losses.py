@@ -38,6 +38,7 @@ def _missing_keys(old: object, new: object, prefix: str = "") -> list[str]:
     kept = new if isinstance(new, dict) else {}
     found = []
     for key, value in old.items():
+        # Without a prefix, the key is a section. Its options are named even if the whole section is missing.
         if key in kept or not prefix:
             found += _missing_keys(value, kept.get(key), f"{prefix}{key}.")
         else:

@@ -38,6 +38,7 @@ from zraft.wire import names
 from zraft.wire.sockets import own_address
 
 _PORTS = 3
+"""A node takes consecutive ports: for its peers, for clients and for events."""
 _PORT_MAX = 65_535
 _RESERVED = ("leader", "follower", "supervisor")
 """Names that no node may have, because commands give them another meaning."""
@@ -127,10 +128,12 @@ class Machine(NamedTuple):
             *_yaml_section("cluster", {"name": cluster, "id": f"{cluster_id:016x}", "faults": "disabled"}),
             f"# Only the node of this host. It records the other members in {MEMBERS}.",
             "nodes:",
+            # The node on one line, such as: - {id: "a", peer: ...}. It has `listen` only with --bind.
             f"  - {{{', '.join(_yaml_pairs(own | ({'listen': self.bind} if self.bind else {})))}}}",
             *(line for name, options in sections.items() for line in _yaml_section(name, options)),
             *places_and_scripts(self.edit, self.directory.file),
         ]
+        # The state machines of --machine are added to those that the cluster has already.
         taken_over = shared.get("machines", {})
         choice = self.choice.after(taken_over, found_in(Path(), taken_over))
         text = choice.written_in_new(self.directory.file, "\n".join(lines) + "\n")
@@ -144,7 +147,10 @@ class Machine(NamedTuple):
         return floating_ip.with_hooks(text, settings, self.floating_ips, edit)
 
     def check_free(self, of_cluster: Iterable[str] | None, note: Callable[[str], None] | None = None) -> None:
-        """Raise `ConfigError` if a floating IP is in use; with `note`, only say so. See `floating_ip.obstacle`."""
+        """Raise `ConfigError` if a floating IP is in use; with `note`, only say so.
+
+        `of_cluster` are the cluster's own floating IPs, which another host may hold; None if they are unknown.
+        """
         error = floating_ip.obstacle(self.floating_ips, of_cluster) if self.floating_ips else None
         if error is None:
             return
@@ -240,6 +246,7 @@ def endpoints_at(listen: str, option: str = "--listen") -> Endpoints:
             f" tcp://10.0.0.1:{port or 7100}; behind NAT, add --bind 0.0.0.0"
         )
     if not listen.startswith("tcp://") or not port:
+        # Suggest the host that was given, with brackets if it is an IPv6 address.
         shown = "HOST" if "/" in host or listen.startswith("ipc:") else host
         shown = f"[{shown}]" if ":" in shown and not shown.startswith("[") else shown
         raise ConfigError(f"{option} {listen}: must be tcp://HOST:PORT, such as tcp://{shown}:{port or 7100}")
@@ -265,6 +272,7 @@ def _check_ports(settings: Config, environment: Mapping[str, str]) -> None:
             )
         if (error := bind_error(host.strip("[]"), int(port))) is not None:
             fix = _FIXES.get(error.errno or 0, f"{error.strerror}; choose another address")
+            # Which process has the port, if that can be found out.
             holder = describe_holder(host.strip("[]"), int(port)) if error.errno == errno.EADDRINUSE else ""
             raise ConfigError(f"cannot listen on {address}: {fix}{holder and f'; {holder}'}")
 

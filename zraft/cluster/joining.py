@@ -2,6 +2,9 @@
 
 It can be repeated at any point. Before the configuration exists, the node has never run, and the leader knows it again
 by its endpoints. After that, the token is no longer needed.
+
+`machine` is this host and its node, as the options describe them. The leader answers with a *welcome*: the name of the
+node, the cluster secret, the members and the shared settings.
 """
 
 import os
@@ -40,6 +43,7 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
     """
     if machine.directory.file.exists():
         return _keep_flags(machine, _existing_config(machine, token), note)
+    # Check what can be checked before the cluster is changed. Both checks are repeated with what the welcome says.
     machine.checked(machine.text(machine.names[0], token.cluster, token.cluster_id, {}))
     machine.check_free(None)
     with machine.locked():
@@ -70,6 +74,7 @@ def _compare_addresses(
             Job.of(settings.hooks).ips, has_service=Job.of(settings.hooks).has_service_behind_ips
         )
     }
+    # A node with priority 0 never runs the job, so it needs no floating IPs.
     if machine.priority != 0 and (difference := addresses.difference({**others, **own})):
         note(difference)
 
@@ -106,28 +111,30 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
     has_addresses = machine.floating_ips or machine.drops_floating_ips
     if not (machine.edit.flags or has_addresses or choice.machines or priority != own.priority):
         return settings
-    before = read_text(file, "the configuration")
-    others = addresses.configured(ask_all(settings)[1].values()) if has_addresses else {}
-    machine.check_free({*Job.of(settings.hooks).ips}.union(*others.values()) if others else None)
-    text = machine.with_floating_ips(before, JobEdit())
+    # Edit the text, check it, save it, and then tell the user what has changed.
+    old_text = read_text(file, "the configuration")
+    addresses_by_node = addresses.configured(ask_all(settings)[1].values()) if has_addresses else {}
+    machine.check_free({*Job.of(settings.hooks).ips}.union(*addresses_by_node.values()) if addresses_by_node else None)
+    text = machine.with_floating_ips(old_text, JobEdit())
     if priority != own.priority:
         text = node_list.with_priority(text, settings, own.id, priority, machine.environment)
     text, replaced = file_flags.with_flags(file, text, machine.edit, choice, machine.environment)
-    checked = launch.check_text(file, machine.environment, machine.edit, text)
-    own_machines.check_machines(checked, choice, machine.environment)
+    new_settings = launch.check_text(file, machine.environment, machine.edit, text)
+    own_machines.check_machines(new_settings, choice, machine.environment)
+    # Both calls return notes on flags that the text has not taken.
     if saving.unkept(file, text, machine.edit, {}) or own_machines.pass_on(file, text, choice, {}):
         raise ConfigError(f"{file}: cannot be changed automatically in this format; add hooks and machines by hand")
-    surprises = start_notes.replacements(file, before, checked, machine.edit, machine.environment)
+    surprises = start_notes.replacements(file, old_text, new_settings, machine.edit, machine.environment)
     file_flags.save_job(file, text, machine.edit, record_of(machine.environment, machine.edit))
     for line in (*replaced, *surprises):
         note(line)
-    if text != before and ask_statuses(settings, [own.id])[own.id] is not None:
+    if text != old_text and ask_statuses(settings, [own.id])[own.id] is not None:
         note(f"the new flags are saved in {file}; {own.id} runs without them until its restart: zraft cluster restart")
-    old = Job.of(settings.hooks).ips
+    old_ips = Job.of(settings.hooks).ips
     settings = config.load(file, env=machine.environment)
-    if dropped := [each for each in old if each not in Job.of(settings.hooks).ips]:
+    if dropped := [each for each in old_ips if each not in Job.of(settings.hooks).ips]:
         note(f"the floating IP {' '.join(dropped)} is no longer in {file}")
-    _compare_addresses(machine, settings, others, note)
+    _compare_addresses(machine, settings, addresses_by_node, note)
     return settings
 
 
@@ -159,11 +166,13 @@ def await_vote(settings: Config, timeout_s: float, say: Callable[[str], None]) -
     """
     node = settings.nodes[0].id
     with Client(settings, timeout_s=timeout_s) as client:
+        # `_own_member` raises if this node was removed, or has lost its data.
         _own_member(settings, client.members.list())
         try:
             for line in resize.progress(client, [node], timeout_s):
                 say(line)
         except Unavailable as error:
+            # If this node answers the leader, the error stands. Otherwise say that the leader cannot reach it.
             if _own_member(settings, known := client.members.list()).answers:
                 raise
             raise Unavailable(_unreachable_message(settings, known.leader)) from error

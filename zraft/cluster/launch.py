@@ -1,4 +1,11 @@
-"""Starts and stops a cluster: `zraft cluster up`, in the foreground or detached, and `zraft cluster down`."""
+"""Starts and stops a cluster: `zraft cluster up`, in the foreground or detached, and `zraft cluster down`.
+
+`prepare` turns the options into a checked configuration, and takes the lock of the cluster. Then `supervise` runs the
+supervisor in this process, or `detach` starts it as another one. `stop` ends it.
+
+Flags about the job (a `JobEdit`) are saved in the configuration file where that is possible. The others count for this
+start only. They reach the nodes as `Additions`, which are carried in an environment variable.
+"""
 
 import os
 import signal
@@ -162,7 +169,11 @@ def _prepare_file(file: Path, options: UpOptions, environment: dict[str, str]) -
 def _prepare_directory(
     directory: RunDirectory, options: UpOptions, environment: dict[str, str], confirm: Callable[[str], bool]
 ) -> Launch:
-    """Apply the flags to the text of the configuration, check the result, and only then write it."""
+    """Apply the flags to the text of the configuration, check the result, and only then write it.
+
+    A new cluster gets a generated text, and an existing one keeps its own. Which case applies is only certain once the
+    lock is held, so a draft for a new cluster is dropped if a file has appeared meanwhile.
+    """
     if options.fresh or options.nodes not in (None, 1):
         _refuse_one_of_several(directory, "--fresh" if options.fresh else "--nodes")
     draft = None
@@ -185,9 +196,10 @@ def _prepare_directory(
             notes += (*(f"note: {each}" for each in surprises), _reuse_note(directory, draft.settings))
         elif directory.file.exists():
             notes += _clear(directory, draft.text, options, confirm)
+        # If the leader hook is still among the additions, the file has not taken it. Then no record of it is saved.
         is_for_this_start = "hooks.leader" in Additions.of(environment).flags
-        saved = JobEdit() if is_for_this_start else options.edit
-        file_flags.save_job(directory.file, draft.text, saved, record_of(environment, saved))
+        edit_to_save = JobEdit() if is_for_this_start else options.edit
+        file_flags.save_job(directory.file, draft.text, edit_to_save, record_of(environment, edit_to_save))
     return Launch(
         settings=draft.settings,
         environment=environment,
@@ -241,10 +253,12 @@ def next_steps(where: str, *, is_detached: bool) -> tuple[str, ...]:
     `where` is what commands need to find this cluster, such as ``--dir B``; it may be empty.
     """
     end = f" {where}" if where else ""
+    if is_detached:
+        heading = "The cluster runs in the background. Try:"
+    else:
+        heading = "Press Ctrl-C to stop it. In another terminal, try:"
     return (
-        "The cluster runs in the background. Try:"
-        if is_detached
-        else "Press Ctrl-C to stop it. In another terminal, try:",
+        heading,
         f"  zraft status{end}",
         f"  zraft kv put greeting hello{end}",
         f"  zraft monitor{end}",
@@ -268,9 +282,11 @@ def supervise(
     record_control(launch.lock, launch.settings)
     fd = sys.stdout.fileno()
     names = [node.id for node in launch.settings.nodes]
+    # Honcho, a runner for Procfiles, puts its own time before each line.
     is_under_honcho = "HONCHO_PROCESS_NAME" in launch.environment and log is None
     clock = None if is_under_honcho else time.time
     prefixer = Prefixer(names, colour=wants_colour(fd, launch.environment), clock=clock)
+    # With a log file, standard output and standard error (2) are redirected into it.
     output = RotatingFile(log, LOG_BYTES_MAX, (fd, 2)) if log else fd
     printer_class: type[Printer]
     if quiet:
@@ -282,6 +298,7 @@ def supervise(
     printer = printer_class(output, prefixer)
     for note in (*launch.notes, *summary.start_lines(launch.settings, is_for_log=log is not None)):
         printer.plain(note)
+    # If so, the nodes are asked to echo the output of their hooks to the supervisor, by `echo.VARIABLE`.
     shows_hook_output = bool(steps) or quiet or not (log or logs_output(launch.settings))
     if isinstance(printer, BriefPrinter):
         printer.next_steps = steps
@@ -315,6 +332,8 @@ def detach(
 
     `progress` gets a line for each step. The first gateway serves by then, and the ports of the others take clients.
 
+    It waits in three steps: until all nodes answer, until there is a leader, and until the first gateway serves.
+
     Raises
     ------
     ZraftError
@@ -322,7 +341,7 @@ def detach(
     """
     settings = launch.settings
     log = Path(launch.settings.log.directory) / LOG
-    child, begin = _spawn(launch, log)
+    child, log_offset = _spawn(launch, log)
     deadline = time.monotonic() + timeout_s
     try:
         exited = ExitWatch(child.wait)
@@ -332,7 +351,7 @@ def detach(
             reply = client.ask("wait", timeout_s=_left_s(deadline), starting=exited.fileno())
     except Unavailable as error:
         if time.monotonic() < deadline and is_readable(exited.fileno(), patience_s(settings)):
-            _raise_logged_error(exited.wait(), log, begin)  # It has exited on its own.
+            _raise_logged_error(exited.wait(), log, log_offset)  # It has exited on its own.
         unlisted = "".join(f". {note}" for note in unlisted_members.start_notes(settings))
         _stop_child(child, settings)
         raise Unavailable(
@@ -341,7 +360,7 @@ def detach(
     except BaseException:
         _stop_child(child, settings)
         raise
-    found = _elected(reply)
+    leader = _elected(reply)
     gateways = []
     if first := supervised(settings.nodes)[:1]:
         if progress:
@@ -351,9 +370,9 @@ def detach(
             states = {row.get("gateway") for row in client.ask("status", timeout_s=timeout_s).result["nodes"]}
         if GatewayState.DOWN in states or GatewayState.RUNNING not in states:
             gateways.append(f"if that lasts, see {log}")
-        found = _leader_now(settings) or found  # The leader may have changed meanwhile.
+        leader = _leader_now(settings) or leader  # The leader may have changed meanwhile.
     seconds = (boot_ms() - process_start_ms) / 1_000
-    lines = [reply.message if found is None else ready_text(settings, found, seconds), *gateways]
+    lines = [reply.message if leader is None else ready_text(settings, leader, seconds), *gateways]
     lines += [f"note: {each}" for each in unlisted_members.start_notes(settings)]
     return "\n".join(lines)
 
@@ -408,12 +427,13 @@ def stop(settings: Config) -> str:
     """Stop a running cluster; return once all its processes have exited, including the supervisor."""
     with ControlClient.of(settings) as client:
         pid = client.ask("status", timeout_s=_ANSWER_S).pid
-        exits = [Release(path) for path in lock_files(settings)]
+        # The supervisor holds one of these locks until it exits.
+        lock_releases = [Release(path) for path in lock_files(settings)]
         # First the nodes wait for their hooks, then the supervisor does, before it gives up what cannot be ended.
         timeout_s = patience_s(settings) + settings.hooks.short_stopping_ms / 1_000
         with _telling_what_runs(settings, timeout_s):
             reply = ask_to_stop(client, settings, "down", None, timeout_s)
-    if not all(each.wait(_EXIT_MARGIN_S) for each in exits):
+    if not all(each.wait(_EXIT_MARGIN_S) for each in lock_releases):
         raise Unavailable(f"all nodes have stopped, but the supervisor (pid {pid}) is still running")
     return reply.message
 
@@ -528,13 +548,17 @@ def _clear(
     if not confirm(f"Delete the cluster in {directory.path} with all its data{besides}?"):
         raise ConfigError(f"{directory.path}: nothing was deleted; without --fresh the existing data is used")
     notes = describe_forgotten(directory.file, options.machines)
-    others = ", ".join(each for each in lost if not each.startswith("machines."))  # Those have their own notes.
-    note = f"note: besides the data, --fresh has dropped {others}" if others else "note: the new cluster has a new file"
+    other_losses = ", ".join(each for each in lost if not each.startswith("machines."))  # Those have their own notes.
+    note = (
+        f"note: besides the data, --fresh has dropped {other_losses}"
+        if other_losses
+        else "note: the new cluster has a new file"
+    )
     copy = None if directory.is_generated(options.edit) else keep_copy(directory.file)
     directory.clear()
     if copy is not None:
         return (*notes, f"{note}; your settings are in {copy}")
-    return (*notes, note) if others else notes
+    return (*notes, note) if other_losses else notes
 
 
 def _notes(settings: Config, options: UpOptions, environment: dict[str, str], warnings: list[str]) -> tuple[str, ...]:

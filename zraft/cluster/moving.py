@@ -42,18 +42,21 @@ def order(config: Config, moves: Mapping[NodeId, Endpoints], environment: Mappin
         There is no such member, an address is that of another one, or the member still answers at its old address.
     """
     _check_kind(config)
-    listed = {each.id: Endpoints(each.peer, each.client, each.events) for each in config.nodes}
-    logged = listed | read_members(config)
+    configured = {each.id: Endpoints(each.peer, each.client, each.events) for each in config.nodes}
+    # `membership.file` has the endpoints of the members as the log has them.
+    logged = configured | read_members(config)
     orders = read_orders(config)
     # Where each member is now: by the log, overridden by earlier orders that still apply, and by the configuration.
-    present = logged | {node: each.to for node, each in orders.items() if each.old == logged.get(node)} | listed
+    present = logged | {node: each.to for node, each in orders.items() if each.old == logged.get(node)} | configured
     _check(moves, present)
     _refuse_if_answering(config, {node: logged[node] for node, to in moves.items() if to != logged[node]}, moves)
-    if any(node in listed and listed[node] != to for node, to in moves.items()):
+    if any(node in configured and configured[node] != to for node, to in moves.items()):
         node_list.set_endpoints(config, moves, environment)
     try:
+        # An order names the old endpoints that it replaces, or None for a node of this host.
         write_orders(
-            config, orders | {node: Order(None if node in listed else logged[node], to) for node, to in moves.items()}
+            config,
+            orders | {node: Order(None if node in configured else logged[node], to) for node, to in moves.items()},
         )
     except OSError as error:
         raise ConfigError(f"{error.filename}: cannot be written: {why_unwritable(error)}") from error
@@ -89,6 +92,7 @@ def _refuse_if_answering(config: Config, old: Mapping[NodeId, Endpoints], moves:
     """Raise `InvalidRequest` if a member that is to move still answers at its `old` address."""
     clients = {node: at.client for node, at in old.items()}
     for node, reply in ask(config.cluster_id, clients, StatusRequest, TIMEOUT_S, keyring=keyring_of(config)).items():
+        # The status is None without a reply. An answer does not count if it names the new endpoint as its own.
         status = reply and read_status(reply.result)
         if status and status.endpoint != moves[node].client:
             raise InvalidRequest(

@@ -2,6 +2,8 @@
 
 Each recovery begins a new generation of the cluster, and the nodes of one generation are a *side*. A side is *related*
 if it shares a data directory, by its disk id, with the members that this host knows. It *serves* if it has a leader.
+
+A node *stays out* if it takes no part, because a recovery has superseded its data.
 """
 
 import time
@@ -57,7 +59,7 @@ def refuse_restore_if_served(config: Config) -> list[str]:
         return []
     except (OSError, ValueError, ConfigError) as error:
         return [f"the members in {config.membership.file} were not asked whether they still serve: {error}"]
-    if leader == node and [*members] == [node]:
+    if leader == node and [*members] == [node]:  # This node is the whole cluster, so there can be no second one.
         return []
     if leader is None:
         if silent := " ".join(sorted(members.keys() - {node, *running})):
@@ -91,10 +93,11 @@ def _ask_until_settled(config: Config, hosts: Sequence[MemberHost]) -> _Answers:
         ]
         statuses = list(_related(config, hosts, warnings))
         leader = next(filter(None, (side_of(each).leader for each in statuses)), None)
+        # A node without a log cannot help to elect a leader.
         running = [*dict.fromkeys(each.node for each in statuses if not each.stays_out and each.last_index)]
-        if leader is None:
+        if leader is None:  # Settled if no majority runs that could still elect one.
             is_settled = 2 * len(running) <= len(hosts)
-        else:
+        else:  # Settled if a majority follows it.
             is_settled = elected({each.node: each for each in statuses}, len(hosts)) is not None
         if is_settled or time.monotonic() >= until:
             return _Answers(leader, running, warnings)
@@ -104,10 +107,10 @@ def _ask_until_settled(config: Config, hosts: Sequence[MemberHost]) -> _Answers:
 def _related(config: Config, hosts: Sequence[MemberHost], warnings: list[str]) -> Iterator[Status]:
     """Yield the status of each node of a related side that answers. A node up to version 0.11 counts as related."""
     disk_ids = {host.disk_id for host in hosts if host.disk_id}
-    left = {(host.node, host.endpoints.client) for host in hosts if host.endpoints is not None}
-    while left:
-        asked: dict[NodeId, str] = dict(sorted(left))  # A name may have had several addresses.
-        left -= {*asked.items()}
+    unasked = {(host.node, host.endpoints.client) for host in hosts if host.endpoints is not None}
+    while unasked:
+        asked: dict[NodeId, str] = dict(sorted(unasked))  # A name may have had several addresses.
+        unasked -= {*asked.items()}
         try:
             replies = ask(config.cluster_id, asked, StatusRequest, TIMEOUT_S, keyring=keyring_of(config))
         except KeyRefused:

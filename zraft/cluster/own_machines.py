@@ -19,7 +19,11 @@ _LOADING_S = 120
 
 
 def check_machines(settings: Config, choice: Choice, environment: Mapping[str, str]) -> list[str]:
-    """Return the warnings of the configured classes and those of `choice`; raise `ConfigError` if one does not load."""
+    """Return the warnings of the configured classes and those of `choice`; raise `ConfigError` if one does not load.
+
+    `choice` has the classes of ``--machine``. Another process loads them all, so that no code of the user runs here. It
+    prints warnings if it succeeds, and errors if it fails.
+    """
     settings = as_supervised(choice.added_to(settings))
     if not settings.machines:
         return []

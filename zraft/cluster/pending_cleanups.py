@@ -6,6 +6,9 @@ is *pending*, and the node records it as a `Debt`.
 A node reports its pending cleanups only while it runs and is a member, so the command that stops or removes it must
 tell the user. For a node that has exited, the command reads the recorded runs of its hooks, as the node does at its
 next start. That needs nothing from the supervisor, which may run an older version.
+
+A `Report` is the settings of a node, and `status.condition` is what it says about its job. There, `is_holder` means
+that it has started the job and not given it up, and `owes_cleanup` that a cleanup is pending.
 """
 
 import os
@@ -116,6 +119,7 @@ def of_stopped_node(node: NodeId, report: Report, within_s: float = 0) -> list[P
         runs = _recorded_runs(directory)
         debts = read_debts(runs, directory)
         if debts and within_s:
+            # The guard holds this lock until it exits.
             Release(directory / LOCK).wait(within_s)
             debts = read_debts(_recorded_runs(directory), directory)
     except (OSError, StorageError) as error:
@@ -163,6 +167,7 @@ def of_running_node(node: NodeId, report: Report, status: Status | None) -> list
     own = status.condition
     if own is None or not own.owes_cleanup:
         return []
+    # `to_repair` names the file in which a cleanup has failed.
     has_failed = bool(own.to_repair or own.follower_failure)
     return [PendingCleanup(node, Progress.FAILED if has_failed else Progress.UNFINISHED, hook)]
 
@@ -176,7 +181,14 @@ def of_removed_node(node: NodeId, report: Report, status: Status | None) -> list
 
 
 def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> list[PendingCleanup | OldService]:
-    """Return what remains of the runs from before a restart, once the node has retried their cleanup."""
+    """Return what remains of the runs from before a restart, once the node has retried their cleanup.
+
+    `before` has its settings before the restart. The first of these cases counts:
+
+    1. The new job has other hooks, so the node has given the cleanup up.
+    2. The cleanup is still pending.
+    3. The node runs the job again, although its last cleanup has failed.
+    """
     if status is None or not cleanup_hook(before):
         return [*of_running_node(node, before, None)]
     debts = _debts_at_start(status)
@@ -202,6 +214,7 @@ def _has_last_cleanup_failed(directory: Path) -> bool:
     cleanups = [run for run in runs if run is None or (run.event in CLEANERS and run.is_over)]
     if not cleanups:
         return False
+    # `owed` lists the cleanups that were still pending after that run.
     return cleanups[-1] is None or bool(cleanups[-1].owed)  # A record that cannot be decoded proves no success.
 
 

@@ -9,8 +9,10 @@ does not have are lost, even if they were acknowledged. The other nodes join aga
 **Old data is never changed.** A new data directory is written completely next to the old one, and renamed at the end.
 A recovery sets the old directories of all members aside: it renames them, and deletes none.
 
-**Numbers leap.** Terms, indexes and revisions jump far ahead, so that no fencing token is given out twice; see
-`zraft.machines.leap`.
+**Numbers leap.** The old cluster may have given out higher terms, indexes and revisions than the surviving data shows.
+Clients use these as fencing tokens, so none may be given out twice. All three therefore jump to one number, the
+*target*: the present time in microseconds since 1970. No cluster commits a million changes per second, so the clock is
+ahead of every number that was used. That is why this module compares terms with times; see `zraft.machines.leap`.
 
 **Sessions.** A restored cluster has another cluster id, so no client of the old cluster can use its session there: all
 sessions are ended. A recovered cluster keeps its id, and clients repeat open requests under their old sessions. These
@@ -19,7 +21,10 @@ index, the number of a session that was registered in a lost entry could be give
 
 **A recovery begins a new generation** of the cluster, whose nodes refuse to work with those of the old one. That is
 needed because members that were believed lost may come back; see
-`zraft.replica.membership.generations`. The survivor also gets a new disk_id, and has no members but itself.
+`zraft.replica.membership.generations`. The survivor also gets a new disk_id, and has no members but itself. The nodes
+of one generation are a *side*. Each data directory has a generation file, whose content is a `Mark`. That names its own
+generation, the members of earlier ones (`former`), and the newest other generation that it has seen with a leader
+(`rival`).
 
 **A crash never leaves two clusters.** The steps of a recovery are ordered so that a crash between two of them leaves
 either a cluster without a quorum or the new one. Before any old directory is renamed, the configuration is changed
@@ -98,8 +103,9 @@ class Survivor(msgspec.Struct):
     membership: Membership | None = None
     """The membership at the end of the node's log; None for the bootstrap membership."""
     mark: Mark = UNMARKED
-    """What it records about generations."""
+    """The content of its generation file."""
     is_mark_damaged: bool = False
+    """Whether that file cannot be read."""
 
     @property
     def is_short(self) -> bool:
@@ -169,8 +175,10 @@ def _read(
     except StorageError:
         survivor.is_mark_damaged = True  # `losses` says so. The term still tells how new the generation was.
     replay = found.replay
-    survivor.disk_id, survivor.term = found.last.disk_id, found.hard_state.term
-    survivor.entries, survivor.last = replay.entries, replay.entries[-1].id if replay.entries else replay.base
+    survivor.disk_id = found.last.disk_id
+    survivor.term = found.hard_state.term
+    survivor.entries = replay.entries
+    survivor.last = replay.entries[-1].id if replay.entries else replay.base  # The base precedes the first entry.
     survivor.snapshot = snapshot = newest_snapshot(fs, cluster_id)
     if replay.base.index and (snapshot is None or snapshot.last.index < replay.base.index):
         survivor.damage = (
@@ -178,15 +186,16 @@ def _read(
         )
         return survivor
     if snapshot is not None and _replaces_log(snapshot, survivor):
-        survivor.entries, survivor.last = [], snapshot.last
+        survivor.entries = []
+        survivor.last = snapshot.last
     if survivor.last < found.acknowledged:
         survivor.lost = found.acknowledged
-    changes = [entry for entry in survivor.entries if entry.kind == EntryKind.MEMBERSHIP]
-    if changes:
-        survivor.membership = decode_membership(changes[-1].data)
+    membership_entries = [entry for entry in survivor.entries if entry.kind == EntryKind.MEMBERSHIP]
+    if membership_entries:
+        survivor.membership = decode_membership(membership_entries[-1].data)
     elif snapshot is not None:
         survivor.membership = snapshot.membership
-    elif replay.mark is not None:
+    elif replay.mark is not None:  # This is no generation `Mark`, but the log's record of its newest snapshot.
         survivor.membership = decode_membership(replay.mark.membership)
     return survivor
 
@@ -229,26 +238,33 @@ def _newest_of_all(survivors: Iterable[Survivor], cluster_id: int) -> tuple[Path
 
 
 def known_hosts(config: Config, survivors: Iterable[Survivor]) -> list[MemberHost]:
-    """Return every node that the configuration or a data directory names, at each address that is known for it."""
-    listed = {node.id: Endpoints(node.peer, node.client, node.events) for node in with_members(config).nodes}
-    found: list[MemberHost] = []
-    for each in survivors:
-        membership = each.membership or Membership(())
-        found += [*each.mark.former, *each.mark.rival_hosts]
-        for node, disk_id in (dict.fromkeys(membership.members, "") | membership.disk_ids).items():
+    """Return every node that the configuration or a data directory names, at each address that is known for it.
+
+    The new generation stores these hosts, and asks there for old members that have come back. A member may have two
+    addresses, one in the log and one in the configuration. Both are listed, since either may be outdated.
+    """
+    configured = {node.id: Endpoints(node.peer, node.client, node.events) for node in with_members(config).nodes}
+    hosts: list[MemberHost] = []
+    for survivor in survivors:
+        membership = survivor.membership or Membership(())
+        # The members of earlier generations, and of other generations that this node has seen with a leader.
+        hosts += [*survivor.mark.former, *survivor.mark.rival_hosts]
+        disk_ids = dict.fromkeys(membership.members, "") | membership.disk_ids  # Empty where none is registered.
+        for node, disk_id in disk_ids.items():
             logged = membership.endpoints.get(node)
-            found += [
-                MemberHost(node, logged or listed.get(node), disk_id),
-                MemberHost(node, listed.get(node, logged), disk_id),
+            hosts += [
+                MemberHost(node, logged or configured.get(node), disk_id),
+                MemberHost(node, configured.get(node, logged), disk_id),
             ]
-    places = {(host.node, host.endpoints) for host in found}
-    found += [MemberHost(node, at, "") for node, at in listed.items() if (node, at) not in places]
-    return list(dict.fromkeys(found))
+    # Add the nodes that only the configuration names. The last line removes duplicates, and keeps the order.
+    known_addresses = {(host.node, host.endpoints) for host in hosts}
+    hosts += [MemberHost(node, at, "") for node, at in configured.items() if (node, at) not in known_addresses]
+    return list(dict.fromkeys(hosts))
 
 
 def read_state(config: Config, survivor: Survivor) -> Machines:
     """Return the state after the newest snapshot and the whole log of a survivor."""
-    machines = Machines(mount(config)[0])
+    machines = _empty_machines(config)
     if survivor.snapshot is not None:
         name = f"{DIRECTORY}/{file_name(survivor.snapshot.last)}"
         with failures.as_storage_error("read", str(survivor.directory / name)):
@@ -315,18 +331,20 @@ def plan(config: Config, survivors: Iterable[Survivor], node: NodeId | None = No
         raise _no_readable_log(config, survivors)
     best = max(readable, key=lambda survivor: survivor.last)
     membership = best.membership or Membership(config.initial_voters)
+    # The nodes that could vote. A directory with another disk_id than the registered one is not that voter.
     usable = {
         survivor.node
         for survivor in readable
         if survivor.can_go_on and membership.disk_ids.get(survivor.node, survivor.disk_id) == survivor.disk_id
     }
-    halves = [half for half in (membership.voters, membership.outgoing) if half]
-    if not halves:
+    # During a change of the membership, a quorum needs a majority of both the new and the outgoing voters.
+    voter_sets = [voters for voters in (membership.voters, membership.outgoing) if voters]
+    if not voter_sets:
         raise NotFound(
             f"{config.storage.directory}: the logs here are empty and name no voters; put back the data directories"
             " that were moved away"
         )
-    if all(2 * len(usable & set(half)) > len(half) for half in halves):
+    if all(2 * len(usable & set(voters)) > len(voters) for voters in voter_sets):
         raise InvalidRequest(
             f"the quorum is not lost: the complete logs of {', '.join(sorted(usable))} are here, a majority of the"
             f" voters {', '.join(membership.voters)}; start them with: zraft cluster up"
@@ -368,6 +386,7 @@ def losses(plan: Plan) -> list[str]:
     lines = [continues]
     if chosen.is_short:
         lines.append(f"lost: {chosen.loss}, which {chosen.node} had acknowledged; its log is damaged")
+    # Another generation has gone on without this node. `stays_out_for` has its members, if they are known.
     if chosen.mark.is_superseded:
         served = " ".join(chosen.mark.stays_out_for) or "another side"
         lines.append(f"lost: all that was written to {served} since the sides parted; save a backup there first")
@@ -424,10 +443,13 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
     """
     chosen = plan.chosen
     machines = read_state(config, chosen)
-    found = (chosen, *plan.others)
-    used_numbers = [number for each in found for number in (each.term, *each.last, *each.lost, each.mark.rival.time_us)]
+    survivors = (chosen, *plan.others)
+    used_numbers: list[int] = []
+    for each in survivors:
+        # An entry id is a term and an index. The time of a generation is the target to which it has leapt.
+        used_numbers += [each.term, *each.last, *each.lost, each.mark.rival.time_us]
     target = _leap_target_now(max(machines.highest_number, *used_numbers))
-    mark = chosen.mark.recovered(new_generation(target, secrets.SystemRandom()), known_hosts(config, found))
+    new_mark = chosen.mark.recovered(new_generation(target, secrets.SystemRandom()), known_hosts(config, survivors))
     disk_id = secrets.token_hex(16)
     own = config.node(chosen.node)
     endpoints = {own.id: Endpoints(own.peer, own.client, own.events)} if own.id in plan.membership.endpoints else {}
@@ -441,7 +463,7 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
             node=chosen.node,
             disk_id=disk_id,
             segment_bytes=config.storage.segment_bytes,
-            generation=mark.encode(),
+            generation=new_mark.encode(),
         )
         old_file = _remove_others(config, chosen.node, environment)
     aside = {other.node: str(data_directory.set_aside(other.directory)) for other in plan.others}
@@ -546,18 +568,15 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
         )
     directories = {node.id: directory / node.id for node in config.nodes}
     written = _interrupted_restore(directories)
-    for place in () if written else directories.values():
-        data_directory.refuse_if_used(place)
-    machines = Machines(mount(config)[0])
-    machines.restore(saved.pieces())
-    disk_ids = {node: str(verify(OsFileSystem(at, writable=False)).disk_id) for node, at in written.items()}
-    disk_ids = disk_ids or {node: secrets.token_hex(16) for node in directories}
-    target = _earlier_target(config, directories, written)
-    target = target if target > machines.highest_number else _leap_target_now(machines.highest_number)
-    snapshot, pieces = new_cluster_snapshot(machines, disk_ids, {}, target, keeps_sessions=False)
     if written:
-        _finish_restore(config, directories, written, snapshot)
-        return snapshot
+        return _resume_restore(saved, config, directories, written)
+    for place in directories.values():
+        data_directory.refuse_if_used(place)
+    machines = _empty_machines(config)
+    machines.restore(saved.pieces())
+    disk_ids = {node: secrets.token_hex(16) for node in directories}
+    target = _leap_target_now(machines.highest_number)
+    snapshot, pieces = new_cluster_snapshot(machines, disk_ids, {}, target, keeps_sessions=False)
     with ExitStack() as stack:
         for node, place in directories.items():
             create_from_snapshot(
@@ -575,13 +594,35 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
 
 
 def _interrupted_restore(places: dict[NodeId, Path]) -> dict[NodeId, Path]:
-    """Return the directories of an interrupted attempt, if it had put one in place; all of them are complete then."""
+    """Return the directories of an interrupted attempt, if it had put one in place; all of them are complete then.
+
+    `places` has the final path of each data directory. The result has the path at which it is now: the final one, or
+    the temporary one beside it. The result is empty if there is no such attempt.
+    """
     written = {
         node: place if data_directory.has_log(place) else data_directory.unfinished_path(place, RESTORING)
         for node, place in places.items()
     }
     was_interrupted = any(written[node] == place for node, place in places.items()) and written != places
     return written if was_interrupted and all(map(data_directory.has_log, written.values())) else {}
+
+
+def _resume_restore(
+    saved: SavedFile, config: Config, places: dict[NodeId, Path], written: dict[NodeId, Path]
+) -> Snapshot:
+    """Finish an interrupted restore, and return its snapshot.
+
+    That snapshot is made again from `saved`, with the disk ids and the target of the first attempt. It equals the
+    snapshot in the `written` directories only if that attempt had the same file and nodes.
+    """
+    machines = _empty_machines(config)
+    machines.restore(saved.pieces())
+    disk_ids = {node: str(verify(OsFileSystem(at, writable=False)).disk_id) for node, at in written.items()}
+    target = _earlier_target(config, places, written)
+    target = target if target > machines.highest_number else _leap_target_now(machines.highest_number)
+    snapshot, _ = new_cluster_snapshot(machines, disk_ids, {}, target, keeps_sessions=False)
+    _finish_restore(config, places, written, snapshot)
+    return snapshot
 
 
 def _earlier_target(config: Config, places: dict[NodeId, Path], written: dict[NodeId, Path]) -> int:
@@ -609,6 +650,12 @@ def _finish_restore(
 # -- used by both ------------------------------------------------------------------------------------------------------
 
 
+def _empty_machines(config: Config) -> Machines:
+    """Return the state machines of a configuration, without any state."""
+    machines_by_name, _describers = mount(config)
+    return Machines(machines_by_name)
+
+
 def _leap_target_now(highest: int) -> int:
     """Return the number to leap to, by the present time. `highest` is the highest number known to be used."""
     return leap_target(highest, time.time_ns() // 1_000, secrets.SystemRandom())
@@ -616,6 +663,7 @@ def _leap_target_now(highest: int) -> int:
 
 def clock_warning(term: Term) -> str:
     """Return a warning if the clock of this host is behind the leap that has led to `term`, or was never set."""
+    # After a leap, the term is a time in microseconds.
     if time.time_ns() // 1_000 >= max(CLOCK_US_MIN, term - CLOCK_SKEW_US):
         return ""
     return (

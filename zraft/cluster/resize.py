@@ -121,15 +121,18 @@ def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
             )
         if differs:
             supervisor.ask("stop", node, timeout_s=patience_s(settings))
+        # A node that has failed on damaged data advises this very command in its error.
         elif row is None or row["state"] != State.FAILED or replace_command(node) not in row["reason"]:
             return ""
         directory = settings.data_directory(node)
-        aside = set_aside(directory) if directory.exists() else None
+        old_directory = set_aside(directory) if directory.exists() else None
         message = supervisor.ask("start", node, timeout_s=patience_s(settings)).message
     if differs:
         _await_loss(settings, node, timeout_s)
-    bad = "differing" if differs else "damaged"
-    return message if aside is None else f"{message} without its {bad} data, which is now in {aside}"
+    adjective = "differing" if differs else "damaged"
+    return (
+        message if old_directory is None else f"{message} without its {adjective} data, which is now in {old_directory}"
+    )
 
 
 def _await_loss(settings: Config, node: NodeId, timeout_s: float) -> None:
@@ -154,6 +157,7 @@ def _differs(settings: Config, node: NodeId, timeout_s: float) -> bool:
         raise InvalidRequest(f"{found[0].text}; so there is no state that {node} could get; {found[0].advice}")
     with Client(settings, timeout_s=timeout_s) as client:
         voters = [each for each in client.members.list().members if each.role == "voter"]
+    # Count the node as down, since it cannot vote without its data.
     if _spare([msgspec.structs.replace(each, answers=False) if each.node == node else each for each in voters]) < 0:
         raise InvalidRequest(
             f"too few other voters answer to do without the data of {node}; start them first: zraft status"
@@ -170,7 +174,7 @@ def failures_after_removal(known: Members, removed: Collection[NodeId]) -> str:
     before = [each for each in known.members if each.role == "voter"]
     after = [each for each in before if each.node not in removed]
     spare = _spare(after)
-    if spare < 0 or len(after) == len(before) or 0 < spare >= _spare(before):
+    if spare < 0 or len(after) == len(before) or (spare > 0 and spare >= _spare(before)):
         return ""
     left = f"{len(after)} voters are left" if len(after) > 1 else "1 voter is left"
     return f"{left}: the cluster then {_tolerance(spare)}"
@@ -197,7 +201,7 @@ def _tolerance(spare: int) -> str:
 
 
 def _spare(voters: Sequence[Member]) -> int:
-    """Return how many of these voters may fail before the quorum is lost."""
+    """Return how many of these voters may fail before the quorum is lost; negative if it is lost already."""
     return sum(each.answers and not each.lost_data for each in voters) - (len(voters) // 2 + 1)
 
 

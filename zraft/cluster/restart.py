@@ -47,9 +47,12 @@ class _Reloaded(msgspec.Struct):
     """The supervisor's answer to ``reload``."""
 
     node: NodeId | None
+    """The name of the node to restart, which may have been given by its role; None for all."""
     changes: dict[str, str]
+    """A description of each changed setting, by its key."""
     notes: list[str]
     stop_ms: float = 0.0
+    """How long a clean stop of a node may take."""
 
 
 def restart(
@@ -63,15 +66,17 @@ def restart(
     restarted nodes, or about changes under ``hooks``.
     """
     with ControlClient.of(settings) as control:
-        if holder := _paused_holder(drift.running(settings)):
+        # 1. Refuse to restart the node that runs the job while hooks are paused. "which" turns a role into a name.
+        if lease_holder := _paused_holder(drift.running(settings)):
             node = node and str(control.ask("which", node, timeout_s=timeout_s).result["node"])
-            if node in (None, holder) and _runs_here(control, holder, timeout_s):
-                raise _holder_refusal(holder)
+            if node in (None, lease_holder) and _runs_here(control, lease_holder, timeout_s):
+                raise _holder_refusal(lease_holder)
+        # 2. Have the supervisor read the file, and restart the nodes.
         reloaded = _reload(control, node, timeout_s)
         node = reloaded.node
         changes = reloaded.changes
         timeout_s = max(timeout_s, 2 * reloaded.stop_ms / 1_000)
-        before = drift.reports(_ask(settings, node))
+        reports_before = drift.reports(_ask(settings, node))
 
         def after_each(name: NodeId) -> None:
             if progress is not None:
@@ -84,10 +89,12 @@ def restart(
         else:
             yield ask_to_stop(control, settings, "restart", node, timeout_s).message
             after_each(node)
-    after = _ask(settings, node)
+    # 3. Report what has changed. A variable of this shell that overrides the file has not reached the nodes, since they
+    # get the environment of the supervisor.
+    answers_after = _ask(settings, node)
     ignored_overrides: set[str] = set()
-    for name, report in drift.reports(after).items():
-        for key, old, new in differences(before.get(name, report).settings, report.settings):
+    for name, report in drift.reports(answers_after).items():
+        for key, old, new in differences(reports_before.get(name, report).settings, report.settings):
             changes[key] = describe_change(key, old, new)
         ignored_overrides |= {
             new.origin for _, _, new in differences(report.settings, settings_of(settings, name)) if new.beats_file
@@ -98,7 +105,7 @@ def restart(
     yield from (
         Note(f"{each} of this shell counts only after zraft cluster down and up") for each in sorted(ignored_overrides)
     )
-    yield from map(Note, (*reloaded.notes, *drift.by_text(drift.file_warnings(settings, after))))
+    yield from map(Note, (*reloaded.notes, *drift.by_text(drift.file_warnings(settings, answers_after))))
 
 
 def _await_gateway(settings: Config, node: NodeId) -> None:
@@ -119,6 +126,7 @@ def _waiting_gateways(settings: Config) -> set[NodeId]:
 def _paused_holder(answers: drift.Answers) -> NodeId | None:
     """Return the holder of the script lease if hooks are paused. It need not be the leader."""
     newest = max(main_side(answers.values()), key=lambda status: status.last_applied, default=None)
+    # `office` is the name of the script lease in a status.
     lease = None if newest is None else newest.office
     if lease is None or lease.node is None or not lease.paused:
         return None

@@ -37,6 +37,7 @@ def restart_all(
     """
     with ControlClient.of(settings) as control:
         rows = control.ask("status", timeout_s=_ANSWER_S).result["nodes"]
+        # False sorts first: the nodes that are down, then the followers, then the leader.
         rows.sort(key=lambda row: (row["state"] == "running", row["role"] == Role.LEADER))
         for number, row in enumerate(rows, 1):
             remaining = rows[number:]
@@ -97,6 +98,7 @@ def _await_leader(settings: Config, node: NodeId, timeout_s: float) -> None:
         own = statuses[node]
         if own is not None and is_removed(own, statuses.values()):
             return
+        # A commit index of 0 would only mean that the node has not learned of any entry yet.
         if own is not None and own.leader is not None and own.last_applied >= own.commit_index > 0:
             return
         time.sleep(_LOOK_EVERY_S)

@@ -52,6 +52,7 @@ RUNNING = "this cluster is already running"
 _CONTROL = "ipc://run/supervisor.sock"
 _DRAFT = f"{FILE}.draft"
 IGNORE = ".gitignore"
+# What zraft itself puts into a run directory. A draft is a file that is being written, and then renamed.
 _OWN_ENTRIES = frozenset(
     (FILE, _DRAFT, LOCK, IGNORE, f"{IGNORE}.draft", RECORD, f"{RECORD}.draft", JOB_RECORD, "data", "log", "run")
 )
@@ -84,6 +85,7 @@ class RunDirectory:
                 raise ConfigError(
                     f"{self.path}: holds {others[0]} and no {FILE}; choose a new or empty directory with --dir"
                 )
+            # Some file systems have no owners and permissions.
             has_modes = not lacks_modes(self.path)
             if has_modes and info.st_uid != os.geteuid():
                 raise ConfigError(
@@ -122,10 +124,10 @@ class RunDirectory:
 
     def check_size(self, nodes: int | None) -> None:
         """Raise `ConfigError` when its cluster has another number of nodes than `nodes`."""
-        if nodes is not None and (has := len(self.nodes())) not in (0, nodes):
-            resize = f"add {nodes - has}" if nodes > has else "remove NODE"
+        if nodes is not None and (present := len(self.nodes())) not in (0, nodes):
+            resize = f"add {nodes - present}" if nodes > present else "remove NODE"
             raise ConfigError(
-                f"{self.path} holds a cluster of {has}: start it with --nodes {has}"
+                f"{self.path} holds a cluster of {present}: start it with --nodes {present}"
                 f" (zraft cluster {resize} then keeps the data), delete its data with"
                 f" --nodes {nodes} --fresh, or choose another directory with --dir"
             )
@@ -169,6 +171,7 @@ class RunDirectory:
             found = config.load(self.file, env={})
             names = tuple(node.id for node in found.nodes)
             machines = Choice(found.machines, found.modules.path)
+            # Generate the file again, without and with the hooks of `edit`, and compare it with what is there.
             texts = (_configuration(names, found.cluster.id or "", each, self.file) for each in (JobEdit(), edit))
             text = read_text(self.file, "the configuration")
             # Up to 0.18, the first comment named another place for the reference.
@@ -190,6 +193,7 @@ class RunDirectory:
             raise ConfigError(f"{error.filename}: cannot be deleted: {error.strerror}; delete it yourself") from error
 
     def _own_files(self) -> Iterator[Path]:
+        """Yield the files and directories of its cluster. The configuration comes last."""
         for name in {*_NAMES, *read_node_names(self.file), *self._numbered_nodes()}:
             for suffix in ("", RESTORING, RECOVERING):
                 yield from self.path.glob(f"data/{name}{suffix}")
@@ -310,7 +314,7 @@ def places_and_scripts(edit: JobEdit, file: Path) -> list[str]:
     """Return the last lines of the configuration in a run directory: its directories, control socket and hooks."""
     job = edit.apply(Job.of(Hooks()))
     given = job.scripts
-    return [
+    lines = [
         "storage:",
         "  directory: data",
         "log:",
@@ -319,12 +323,14 @@ def places_and_scripts(edit: JobEdit, file: Path) -> list[str]:
         f"  control: {_CONTROL}",
         "# Without entries here, `zraft cluster up` runs the scripts that come with zraft; /usr/bin/true does nothing.",
         "hooks:" if given or edit.grace_s or job.stop_grace_ms else "# hooks:",
-        *([f"  grace_ms: {job.grace_ms}"] if edit.grace_s else []),
-        *([f"  stop_grace_ms: {job.stop_grace_ms}"] if job.stop_grace_ms else []),
-        *(
-            f"  {event}: {in_one_line(as_written(given[event], file))}"
-            if event in given
-            else f"#   {event}: /path/to/a/program"
-            for event in dict.fromkeys(("leader", "follower", *given))
-        ),
     ]
+    if edit.grace_s:
+        lines.append(f"  grace_ms: {job.grace_ms}")
+    if job.stop_grace_ms:
+        lines.append(f"  stop_grace_ms: {job.stop_grace_ms}")
+    for event in dict.fromkeys(("leader", "follower", *given)):
+        if event in given:
+            lines.append(f"  {event}: {in_one_line(as_written(given[event], file))}")
+        else:
+            lines.append(f"#   {event}: /path/to/a/program")
+    return lines

@@ -3,6 +3,8 @@
 A job keeps its stop grace only while the cluster has a quorum. So if a command ends the quorum, the job's node stops
 first, and the other nodes of this host are barred from starting the job. A bar expires unless it is renewed, so no node
 stays barred after the command, however that ends.
+
+The *stop grace* is the time that a job gets to finish its work at a planned stop.
 """
 
 import threading
@@ -86,6 +88,7 @@ def job_first(names: Sequence[NodeId], find_job: Callable[[], NodeId | None]) ->
 
 def _is_paused(status: Status | None) -> bool:
     """Return whether ``zraft hooks pause`` keeps the job running without a quorum."""
+    # `office` is the name of the script lease in a status.
     return status is not None and status.office is not None and status.office.paused
 
 

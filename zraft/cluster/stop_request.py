@@ -1,4 +1,7 @@
-"""Requests to the supervisor that stop or start nodes, and so may meet a job that is using its stop grace."""
+"""Requests to the supervisor that stop or start nodes, and so may meet a job that is using its stop grace.
+
+The *stop grace* is the time that a job gets to finish its work at a planned stop. The job is *finishing* meanwhile.
+"""
 
 import sys
 import threading

@@ -69,6 +69,7 @@ class Actor(msgspec.Struct, frozen=True):
     stop: CleanStop
     """Says when the loop ends. A leader hands over first."""
     times: TurnTimes
+    """Measures how long each turn takes."""
     clock: Clock
 
     def run(self) -> None:
@@ -109,7 +110,11 @@ class Actor(msgspec.Struct, frozen=True):
         self.housekeeping.turn(self.times.ended(now))
 
     def _wait(self) -> tuple[set[Source] | None, list[GuardReport]]:
-        """Sleep until there is work; return what can be read, or None if no step is needed, and the guard's reports."""
+        """Sleep until there is work; return the sources that can be read, and the guard's reports.
+
+        The sources are None if the turn can be skipped: only the guard has woken the loop, and it has nothing to
+        report.
+        """
         replica = self.replica
         guard = self.guard
         deadline = min(

@@ -108,7 +108,10 @@ def build(
 
     # The outside: data directory, guard and sockets.
     storage = bootstrap.open_storage(config, node)
+    # Which generation of the cluster this data belongs to. Each ``zraft cluster recover`` begins a new one.
     generation_mark = bootstrap.read_mark(config, node)
+    # The call record is shared memory, in which the node notes that it is busy in a state machine, and so not hung.
+    # Under systemd there is no supervisor to read it, so the guard does.
     call_record_fd = call_record.inherited_descriptor()  # A supervisor gives one, and restarts a node that hangs.
     guard_watches = call_record_fd is None and service_manager.runs_this_process()
     if guard_watches:
@@ -116,7 +119,8 @@ def build(
     guard = GuardProcess(config.hooks.grace_ms, directory / LOCK, call_record_fd if guard_watches else None)
     if secret:
         guard.secret([pair.secret for pair in secret])
-    foreign = ForeignProcessWatch(guard.pid, logger.error)
+    # Notices processes of the hooks that belong to another user, and so cannot be ended.
+    foreign_processes = ForeignProcessWatch(guard.pid, logger.error)
     event_file = bootstrap.event_file(config, node)
     connections = Connections(config, listening, secret, clock=clock, event_file=event_file, guard=guard)
     peers = connections.peers
@@ -144,13 +148,14 @@ def build(
         disk=disk,
         event_file=event_file,
         guard=guard,
-        foreign_processes=foreign,
+        foreign_processes=foreign_processes,
         checks=checks,
         times=times,
         host_loss=host_loss,
         started_at=started_at,
     )
     digester = ForkedDigester()
+    # The first digester compares the state with other nodes. This one compares it with the state before a restart.
     replay_digester = ForkedDigester()
     options = _options(
         config=config,
@@ -193,7 +198,7 @@ def build(
         machines=machines,
         connections=connections,
         guard=guard,
-        foreign_processes=foreign,
+        foreign_processes=foreign_processes,
         times=times,
         why_slow=health.why_slow,
         stop=stop,

@@ -1,4 +1,7 @@
-"""Creates the parts of a node from the configuration: storage, state machines, health check, event file, publisher."""
+"""Creates the parts of a node from the configuration: storage, state machines, health check, event file, publisher.
+
+It also has the checks that a node makes at its start. This is not the bootstrap of a new cluster.
+"""
 
 import itertools
 import math
@@ -101,14 +104,14 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
         return None
     script_env = ScriptEnvironment.of(check, config)
     cwd = script_env.cwd or os.path.dirname(config.path) or "/"
-    limits = (check.interval_ms, check.timeout_ms, check.rise, check.fall)
+    timing = (check.interval_ms, check.timeout_ms, check.rise, check.fall)
     settings = CheckSettings(
         check.run,
         node_id,
         config.cluster.name,
         dict(os.environ),
         cwd,
-        *limits,
+        *timing,
         script_env.user,
         script_env.env | script_env.path_env,
         is_required=check.required,
@@ -174,6 +177,7 @@ def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -
     """Return the settings of the Raft core."""
     own = config.node(node_id)
     failback = config.election.failback_after_ms
+    # In the configuration, None means never. The core takes infinity for never, and None for "auto".
     failback_after_ms: float | None
     if failback is None:
         failback_after_ms = math.inf
@@ -249,7 +253,10 @@ def wait_for_name_server(listening: Node) -> None:
 
 
 def check_address_family(given: Node, listening: Node) -> None:
-    """Warn if others are given an IPv6 address, while the node listens on IPv4. Only a proxy would make that work."""
+    """Warn if others are given an IPv6 address, while the node listens on IPv4. Only a proxy would make that work.
+
+    `given` has the endpoints that others use, and `listening` those to which the node binds.
+    """
     if (
         given.peer.startswith("tcp://[")
         and not listening.peer.startswith("tcp://[")
@@ -286,13 +293,13 @@ def check_repairable(raft: Raft, storage: Storage) -> None:
     """Raise `StorageError` if the disk has lost acknowledged entries, and no other voter could send them."""
     current = raft.memberships.current
     if raft.lacks_entries and not {*current.voters, *current.outgoing} - {raft.id}:
-        recover = "" if raft.settings.endpoints is None else ", or go on without them (zraft cluster recover)"
-        refill = splitbrain.refill(raft.id, "another member", has_joined_hosts=raft.settings.is_joined_host)
+        recover_advice = "" if raft.settings.endpoints is None else ", or go on without them (zraft cluster recover)"
+        refill_advice = splitbrain.refill(raft.id, "another member", has_joined_hosts=raft.settings.is_joined_host)
         raise StorageError(
             f"{storage}: acknowledged entries up to {raft.acknowledged.index} of term {raft.acknowledged.term} are"
             " lost, and there is no other voter to send them; if this data is from before other hosts joined:"
-            f" {refill}. Otherwise put back an intact copy of the directory, restore a snapshot"
-            f" (zraft snapshot restore){recover}"
+            f" {refill_advice}. Otherwise put back an intact copy of the directory, restore a snapshot"
+            f" (zraft snapshot restore){recover_advice}"
         )
 
 

@@ -37,6 +37,13 @@ class CleanStop:
 
     Without a guard the job may not run. `patience_ms` is the timeout of the transfer, and `scripts_ms` the longest
     time that the hooks may take afterwards. A job with a stop grace finishes before the transfer.
+
+    The loop calls `finished` before each turn, which goes through these stages:
+
+    1. Nothing happens until a signal arrives or the guard is gone.
+    2. A job with a stop grace may finish its work.
+    3. The stop is announced, and a leader begins its transfer.
+    4. The hooks are stopped once this node no longer leads, or may wait no longer.
     """
 
     def __init__(
@@ -58,10 +65,13 @@ class CleanStop:
         self._clock = clock
         self._patience_ms = patience_ms
         self._stopping = False
+        """Whether the stop has been announced."""
         self._scripts_ms = scripts_ms
         self.is_supervised = is_supervised
         self._extend_at_ms = -math.inf
+        """When to ask systemd for more time again."""
         self._cluster_stops_until_ms: float | None = None
+        """Until when the last signal that the cluster is shutting down counts; None if none does."""
         self.deadline = math.inf
         """When to stop even if the leadership transfer has not finished."""
 
@@ -84,10 +94,13 @@ class CleanStop:
                 is_planned=bool(received),
             )
         raft = self._replica.raft
+        # Waiting needs a transfer that has begun (a finite deadline) and has time left. A second signal ends it, and so
+        # does the signal `alone`, which says that no other node can take over.
         may_wait = len(received) <= 1 and not self.signals.alone and self._clock.now_ms() < self.deadline < math.inf
         if may_wait and raft.leader == raft.id:
             return False
         self._replica.stop_hooks()
+        # A write during an election is the vote for the successor, which is sent only when it is on disk.
         writes_vote = raft.leader is None and raft.writing_since < math.inf
         return not (may_wait and writes_vote)
 
@@ -118,7 +131,7 @@ class CleanStop:
         self._stopping = True
         logger.info("stopping on {}", reason)
         service_manager.notify(service_manager.STOPPING)
-        self._guard.watch(0)
+        self._guard.watch(0)  # The guard shall no longer kill this process for being silent.
         self._publisher.publish(StoppingEvent(reason=reason, planned=is_planned))
         if self._replica.transfer_leadership():
             self.deadline = self._clock.now_ms() + self._patience_ms
@@ -129,6 +142,7 @@ class CleanStop:
         if self._guard.misses(now) < MISSES_MAX:
             return
         silent_ms = self._guard.silent_ms(now)
+        # A guard that has not obeyed any order yet is still starting, and gets more time.
         if silent_ms <= (late_ms_max if self._guard.obeys else LOADING_MS_MAX):
             return
         # If this process was stopped instead, answers of the guard are waiting to be read.

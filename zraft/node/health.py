@@ -43,6 +43,7 @@ class Health(msgspec.Struct, frozen=True):
     checks: HostChecks
     times: TurnTimes
     host_loss: HostLoss | None
+    """How long the job would pause if the host of the leader were lost."""
     started_at: float
 
     def hello(self) -> dict[str, Any]:
@@ -56,6 +57,7 @@ class Health(msgspec.Struct, frozen=True):
                 "value_bytes_max": config.limits.value_bytes_max,
                 "key_bytes_max": config.limits.key_bytes_max,
             },
+            # Identical replicas also tell their DNS name and their host.
             **(
                 {}
                 if self.connections.resolver is None
@@ -111,6 +113,7 @@ class Health(msgspec.Struct, frozen=True):
             "unconnected": self.connections.transport.links.unconnected(),
             "starved_ms": self.times.slow_host.starved_ms(now),
             "secrets": [fingerprint(pair.public) for pair in self.connections.secret],
+            # The other nodes for which senders have taken this one.
             "mistaken_for": self.connections.addressee.mistaken_for(),
             "host": socket.gethostname(),
             "hosts": self.connections.hosts(),

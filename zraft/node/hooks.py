@@ -47,27 +47,33 @@ def new_scheduler(
 
     Those may have left pending cleanups: a `Debt` is a run of the leader hook that no follower or stop hook has undone
     yet. If the hooks have changed since, the node may be unable to stop that run's service. It then logs a warning.
+
+    A debt has checksums of the leader hook and of the cleanup hook. Its `links` record where symbolic links such as
+    ``current`` pointed at the start of the run, and so in which *release* (directory of a deployment) it ran. It is
+    *lasting* if the service outlives the hook.
     """
     settings = hook_settings(config, node_id, endpoints)
     if past.unreadable:
         logger.warning(
             "{} records of earlier hook runs cannot be read; assuming that a cleanup is pending", past.unreadable
         )
+    # The debt that a run would create now. Comparing with it shows which hooks have changed.
     next_debt = new_debt(settings)
     debts = []
     warning = ""
     for debt in past.debts:
         is_given_up = debt.is_given_up_for(next_debt)
+        # `inherited_by` drops the links exactly if the cleanup hook has changed.
         has_new_cleanup = not is_given_up and debt.links and not debt.inherited_by(next_debt).links
-        releases = left_releases(debt.links) if has_new_cleanup else []
+        releases_left = left_releases(debt.links) if has_new_cleanup else []
         if debt.is_lasting and debt.cleaner and is_given_up:
             warning = "the old service may still be up, since the job has changed before its stop script succeeded"
-        elif debt.is_lasting and releases:
+        elif debt.is_lasting and releases_left:
             warning = (
-                f"the service may still be up in {releases[0]!r}, since a changed follower script follows the link"
+                f"the service may still be up in {releases_left[0]!r}, since a changed follower script follows the link"
             )
         # If no link has been switched, the new cleanup hook is in the run's release, and must stay there from now on.
-        debts.append(replace(debt, cleanup=next_debt.cleanup) if has_new_cleanup and not releases else debt)
+        debts.append(replace(debt, cleanup=next_debt.cleanup) if has_new_cleanup and not releases_left else debt)
     scheduler = HookScheduler(replace(settings, interrupted=past.interrupted, debts=tuple(debts)))
     if warning:
         scheduler.cleanups.lost_service = f"{warning}; stop it yourself. This warning ends when the node restarts"
@@ -127,6 +133,7 @@ class HostChecks:
 
     def warnings(self) -> list[str]:
         """Return what the job lacks on this node. The cluster's health mentions that only for a standby."""
+        # Each text is empty if there is no such problem, and the last line leaves the empty ones out.
         cannot_start = self._job_failure and f"it cannot start the job: {self._job_failure}"
         errors = [] if self.preflight is None else self.preflight.file_errors
         files = [f"{each}. Repair the file before any restart: the node does not start without it" for each in errors]
@@ -135,7 +142,10 @@ class HostChecks:
         return [*filter(None, (cannot_start, cannot_power_off, *files, *self.job_warnings))]
 
     def take_link_state(self, state: tuple[str, bool]) -> bool:
-        """Record a state of `links`; return whether it is new."""
+        """Record a state of `links`; return whether it is new.
+
+        The state is why this host cannot hold its floating IPs (empty if it can), and whether it lacks one.
+        """
         before = self._link_state
         self._link_state = state
         if (failure := state[0]) != before[0]:
@@ -154,6 +164,7 @@ class HostChecks:
         """Return the floating IPs, for the status."""
         if self.links is None:
             return []
+        # What the watch has last seen: the addresses that this host has, and those that another host claims too.
         sight = self.links.sight
         return [FloatingIpView(each, each in sight.here, each in sight.contested) for each in self.links.addresses]
 
@@ -178,7 +189,7 @@ class Scripts(msgspec.Struct):
     _previous_guard_may_run: bool = True
     """Whether the guard of an earlier process of this node may still run hooks, and write reports."""
     _running: dict[int, HookEvent] = msgspec.field(default_factory=dict)
-    """The first event of each run that has not ended."""
+    """The first event of each run that has not ended, by the number of the run."""
 
     def take(self, reports: list[GuardReport], now: float) -> None:
         """Handle the reports of the guard, and run the checks that are due."""

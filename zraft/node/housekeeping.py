@@ -59,6 +59,8 @@ class Housekeeping(msgspec.Struct):
             self._line_at = now + self.line_every_s * 1_000
             logger.info("status {}", log_text.status_line(self.replica.status()))
         if now >= self._status_at:
+            # Keep the rhythm if this turn is within the slack. After a longer delay, do not catch up on missed
+            # statuses.
             self._status_at = max(now - STATUS_SLACK_MS, self._status_at) + STATUS_EVERY_MS
             self._check_members(now)
             self.replica.publish_status()
@@ -85,6 +87,7 @@ class Housekeeping(msgspec.Struct):
         self._quota_log.look(self.machines.quota, now)
         self.replica.lease_holder.notices.remind()
         self.times.start_over(self.config.heartbeat.interval_ms)
+        # Log what the rate limits have held back.
         self.connections.rejected.log_rest()
         self.failure_log.log_rest()
         self.guard.ping(now)

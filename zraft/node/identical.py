@@ -92,6 +92,7 @@ def _member_config(config: Config, directory: ReplicaDirectory) -> Config:
             f"{directory.path}: belongs to the cluster {identity.cluster}, but cluster.id is {config.cluster.id};"
             " correct that, or configure another storage.directory"
         )
+    # A replica that joins knows no initial voters. Its configuration then lists only itself.
     nodes = tuple(node_of(config, each) for each in identity.initial_voters) or (
         node_of(config, identity.node, join=True),
     )

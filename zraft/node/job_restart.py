@@ -34,6 +34,7 @@ CHECK_MS_MAX = 4_000
 REREAD_MS_MAX = 1_000
 """How long a run waits for the files after a failed run. The job is down meanwhile."""
 _WAITING_MAX = 16
+"""The most reading threads. Beyond that, a request gets no thread, and runs into its timeout."""
 
 
 class Release(NamedTuple):
@@ -56,11 +57,11 @@ def read_release(config: Config) -> Release:
     """Read the files of all hooks, and run the preflight check. This may block."""
     from zraft.hooks.checking.preflight import Needs, why_cannot_run  # noqa: PLC0415 - nodes start faster without it
 
-    found = {}
+    environments = {}
     event = "leader"
     try:
         for event, script in scripts_of(config.hooks).items():
-            found[event] = ScriptEnvironment.of(script, config)
+            environments[event] = ScriptEnvironment.of(script, config)
         event = "leader"  # The hook that an error message names from here on.
         leader = config.hooks.program("leader")
         job = None if leader is None else Needs.of(config, leader)
@@ -68,7 +69,7 @@ def read_release(config: Config) -> Release:
     except ValueError as error:
         return Release(f"hooks.{event}: {error}")
     return Release(
-        environments=found,
+        environments=environments,
         job=job,
         job_failure="" if job is None else why_cannot_run(job),
         warnings=warnings,
@@ -80,6 +81,7 @@ class Releases(NamedTuple):
     """Applies a `Release` that has been read: gives the hooks its variables, and restarts the job on request."""
 
     placement: Placement
+    """The part of the replica that decides whether this node runs the job."""
     scheduler: HookScheduler
     checks: HostChecks
     on_use: Callable[[Release], None]
@@ -94,6 +96,7 @@ class Releases(NamedTuple):
         if request.term and not why:
             cannot_start = release.job_failure and f"the job could not start again: {release.job_failure}"
             why = self.placement.why_no_restart(request.term) or cannot_start
+            # Such a hook only starts a service, and exits.
             if not why and self.scheduler.leader_hook.is_start_script and not request.allows_new_term:
                 why = "restarting a service that hooks start and stop needs the command of zraft 0.19 or later"
         if why:
@@ -109,6 +112,7 @@ class Releases(NamedTuple):
         else:
             self._accept(release)
         self.scheduler.rereading.ended()
+        # Have the replica decide again which hook runs.
         self.placement.is_stale = True
 
     def _accept(self, release: Release) -> None:

@@ -2,6 +2,9 @@
 
 It answers the `Hello` requests of the other replicas, and looks up the cluster's DNS name, until `Bootstrap` decides to
 bootstrap a new cluster or to join one.
+
+`Terms` has nothing to do with the terms of Raft. It holds the conditions for that decision: the DNS name, the expected
+number of replicas, and the cluster's name and id.
 """
 
 import resource
@@ -40,6 +43,7 @@ _REQUESTS_PER_TURN_MAX = 256
 def wait_for_cluster(config: Config, terms: Terms, directory: ReplicaDirectory, endpoint: str) -> int | None:
     """Listen at `endpoint` until the directory has a cluster; return the exit code if a signal stops the node."""
     with closing(StopSignals()) as signals, ExitStack() as resources:
+        # SIGHUP stops the node too, unless it is ignored, as under nohup.
         signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
         lobby = _Lobby(config, terms, directory, endpoint, resources)
         lobby.poller.register(signals)
@@ -61,13 +65,16 @@ class _Lobby:
     ) -> None:
         self._directory = directory
         self._bootstrap = Bootstrap(directory.identity, terms, secrets.randbits)
+        # The cluster id is 0, since there is no cluster yet.
         self._codec = codec.Codec(0, directory.identity.node, codec.new_boot_id())
-        self._rejected = Rejections(boot_ms)
+        self._rejections = Rejections(boot_ms)
+        """Is called for each invalid message. It counts them, and logs at most one line a second."""
         self._logged_reason = self._bootstrap.waiting
+        """What the node waits for, as last logged."""
         self._remind_at = boot_ms() + _FIRST_LOOKUP_MS
         self.poller = Poller()
         factory = resources.enter_context(closing(sockets.SocketFactory(node_keyring(config))))
-        self._authenticator = None if factory.keyring is None else Authenticator(factory, self._rejected)
+        self._authenticator = None if factory.keyring is None else Authenticator(factory, self._rejections)
         self._socket = factory.open(zmq.ROUTER, endpoint, CLIENTS | {zmq.LINGER: 0}, CLIENT)
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         resources.enter_context(closing(ConnectionLimit(self._socket, files_max, RareWarning(logger.warning))))
@@ -78,6 +85,7 @@ class _Lobby:
             self.poller.register(self._authenticator.socket)
         self._resolver = resolver_of(config)
         self._lookup = self._resolver.look()
+        """The last DNS lookup that was seen. The resolver returns the same object until it has a newer one."""
 
     def turn(self) -> None:
         """Poll for requests and answer them; then advance the bootstrap if there is a new DNS lookup."""
@@ -87,7 +95,8 @@ class _Lobby:
             self.poller.touched(self._authenticator.socket)
         if self._socket in ready:
             self._answer_requests()
-        self._rejected.log_rest()
+        # Log the rejections that the rate limit has held back.
+        self._rejections.log_rest()
         lookup = self._resolver.look()
         if lookup is not None and lookup is not self._lookup:
             self._lookup = lookup
@@ -96,6 +105,11 @@ class _Lobby:
         self._log_waiting()
 
     def _answer_requests(self) -> None:
+        """Answer each `Hello`, and refuse all other requests with what this node waits for.
+
+        Using a ZeroMQ socket may consume the signal that wakes the poller. `touched` makes the poller look at the
+        socket again before it waits.
+        """
         self.poller.touched(self._socket)
         for _ in range(_REQUESTS_PER_TURN_MAX):
             if not sockets.waits(self._socket):
@@ -104,7 +118,7 @@ class _Lobby:
             try:
                 request = self._codec.decode(frames, codec.REQUEST_KINDS).message
             except ProtocolError as error:
-                self._rejected("client", str(error))
+                self._rejections("client", str(error))
                 continue
             if isinstance(request, Hello):
                 reply = Reply(request.id, Outcome.DONE, self._bootstrap.hello())
@@ -118,5 +132,6 @@ class _Lobby:
         now = boot_ms()
         waiting = self._bootstrap.waiting
         if self._directory.identity.cluster is None and (waiting != self._logged_reason or now >= self._remind_at):
-            self._logged_reason, self._remind_at = waiting, now + REMIND_EVERY_MS
+            self._logged_reason = waiting
+            self._remind_at = now + REMIND_EVERY_MS
             logger.info("{}", waiting)

@@ -27,6 +27,7 @@ class PreflightWatch:
         self.power_off_failure = ""
         """Why the power-off hook could not start. The node stays fit, since it needs that only after a lost host."""
         self._is_due = threading.Event()
+        """Set to wake the thread before `EVERY_S` is over."""
         self._is_closed = False
         self.failure = self._check()
         """What the newest check has found. It stays as it is while the file system does not answer."""

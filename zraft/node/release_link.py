@@ -40,7 +40,11 @@ def release_name(script: Hook, config_path: str) -> str | None:
 
 
 class ReleaseLink:
-    """Holds requests for a status back while the link is being read."""
+    """Holds requests for a status back while the link is being read.
+
+    `hold` starts a thread that reads the link, and queues the request. The loop then polls `finished`, which returns
+    the queued requests once the thread is done or `WAIT_MS_MAX` is over.
+    """
 
     def __init__(self, config: Config) -> None:
         self._config = config

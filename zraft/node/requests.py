@@ -68,6 +68,7 @@ class ClientRequests:
             self._replica.placement, scripts.scheduler, scripts.checks, self._update_report
         )
         if env_files(config):
+            # The scheduler calls this before the run that follows a failed one.
             scripts.scheduler.rereading.begin = self._reread
         self._joins = Joins(config, self._replica.raft, connections.peers.addresses)
         self.release_link = ReleaseLink(config)
@@ -86,6 +87,7 @@ class ClientRequests:
                 self._transport.reply(client, reply)
 
     def _receive(self, count_max: int) -> None:
+        """Route each request. `key` is the client's key; None for a client that needs none."""
         for client, request, batch, key in self._admission.requests(count_max, self._budget()):
             match request:
                 case PastEvents():
@@ -100,8 +102,10 @@ class ClientRequests:
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counters()))
                 case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
                     has_job = self._scripts.scheduler.settings.has_script
+                    # The reply names the release of the job. `hold` queues the request until a thread has read that.
                     if not (has_job and self.release_link.hold(client, request, self._clock.now_ms())):
                         self._transport.reply(client, self._status_with_settings(request))
+                # A replica that the DNS name does not lead to names itself in this way.
                 case Hello(unlisted=(node, boot_id)) if key is None and self._connections.name_watch is not None:
                     self._connections.name_watch.heard(Process(node, boot_id), self._clock.now_ms())
                     self._replica.request(client, request, batch, key)

@@ -92,7 +92,9 @@ def run(
     )
     watch = LockWatch(config.data_directory(node_id) / LOCK_NAME, logger.error) if watches_lock else None
     try:
-        for warning in mode_warnings(config) if watches_lock else ():  # A supervisor says this for all its nodes.
+        # Warn of file permissions, unless there is a supervisor, which does that for all its nodes.
+        warnings = mode_warnings(config) if watches_lock else ()
+        for warning in warnings:
             logger.warning("{}", warning)
         if directory is not None:
             directory.note_log()
@@ -127,7 +129,7 @@ def _start(node: Node) -> None:
     publisher = node.connections.publisher
     # A terminal that closes sends SIGHUP; nohup makes its programs ignore it, and that stays so.
     signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
-    signals.catch_alone()
+    signals.catch_alone()  # The signal that no other node can take over.
     if actor.stop.is_supervised:
         signals.catch_cluster_stop()
     for source in (actor.disk, node.event_file, actor.guard, actor.clients.restarts, signals):
@@ -157,6 +159,7 @@ def _finish(node: Node) -> int:
     actor.guard.close(node.config.hooks.short_stopping_ms / 1_000, actor.scripts.reported, signals)
     actor.disk.flush_commit()
     until = now_ms() + digest_file.STOP_MS_MAX
+    # The next start compares these hashes of the state with what it gets by replaying the log.
     digests = actor.replica.digests_to_keep(lambda: node.replay_digester.wait((until - now_ms()) / 1_000))
     if digests is not None:
         digest_file.write(node.config.data_directory(actor.replica.raft.id), digests)

@@ -88,7 +88,9 @@ def take_directory(volume: Path) -> ReplicaDirectory:
             except (BlockingIOError, FileNotFoundError):  # Another replica has it, or has just set it aside.
                 continue
             taken = ReplicaDirectory(path, lock, _read(path))
-            return _replace_lost_node(taken) if taken.identity.has_log and not has_log(path) else taken
+            if taken.identity.has_log and not has_log(path):  # It has had a log, and that is gone.
+                return _replace_lost_node(taken)
+            return taken
         return _create(volume, None)
 
 

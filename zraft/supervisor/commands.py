@@ -2,6 +2,9 @@
 
 Each one acts on nodes, waits for the effect, and returns a line about it. It is a generator: it yields what it waits
 for, and the loop of the supervisor resumes it.
+
+A request names a node, or a *role*: ``leader`` or ``follower``. The *stop grace* is the time that a job gets to finish
+its work, and a *long stop* is the stop of a node that has one.
 """
 
 from collections.abc import Callable, Generator, Mapping
@@ -127,6 +130,7 @@ class Task:
             if self._wait is not None and not holds and now_ms < self.deadline_ms:
                 return
             try:
+                # A generator must be started with None. Later it gets whether its condition has held.
                 self._wait = self._steps.send(None if self._wait is None else holds)  # type: ignore[arg-type]
                 self.deadline_ms = now_ms + self._wait.timeout_ms
             except StopIteration as stop:
@@ -170,6 +174,7 @@ def _wait(cluster: SupervisedCluster, request: Request) -> Steps:
 
     since_ms = cluster.now_ms()
     yield Wait(lambda: is_over() or runs_alone(), request.timeout_ms)
+    # This node runs. Give the other hosts a short time to elect a leader with it.
     if runs_alone():
         left_ms = since_ms + request.timeout_ms - cluster.now_ms()
         yield Wait(is_over, min(_ELECTIONS_ALONE * cluster.config.election.timeout_upper_ms, left_ms / 2))
@@ -189,6 +194,7 @@ def _answering(cluster: SupervisedCluster, request: Request) -> Steps:
 
 def _gateways(cluster: SupervisedCluster, request: Request) -> Steps:
     """Wait until the first gateway serves; return the lines that say where they all listen."""
+    # `gateway_lines` returns the lines, and whether the start of the gateways is over.
     yield Wait(lambda: cluster.gateway_lines()[1] or cluster.stopping, request.timeout_ms)
     return Answer("", cluster.gateway_lines()[0])
 
@@ -401,12 +407,13 @@ def _node(cluster: SupervisedCluster, request: Request) -> Generator[Wait, bool,
         return cluster.nodes[name]
     known = ", ".join(cluster.nodes)
     if not name and len(cluster.nodes) == 1:
-        return cluster.nodes[known]
+        return cluster.nodes[known]  # With one node, that text is just its name.
     if not name:
         raise InvalidRequest(
             f"name a node: {known}, leader or follower; the whole cluster has zraft cluster up and down"
         )
     if cluster.config.spans_hosts:
+        # Among several hosts, the only role that can be named is the leader, and only if it is on this host.
         found = next(by_role((yield from _poll(cluster)), name), None) if name == Role.LEADER else None
         if found is None:
             raise InvalidRequest(f"{name}: this host runs only {known}; give this command on the host of that node")
@@ -421,7 +428,7 @@ def _node(cluster: SupervisedCluster, request: Request) -> Generator[Wait, bool,
             return cluster.nodes[found]
         if cluster.now_ms() >= deadline_ms:
             raise Unavailable(f"no node is {name} now: {cluster.diagnosis()}")
-        yield Wait(lambda: False, 20)
+        yield Wait(lambda: False, 20)  # Sleep for 20 ms.
 
 
 def _poll(cluster: SupervisedCluster) -> Generator[Wait, bool, dict[NodeId, Status]]:

@@ -43,6 +43,7 @@ _SERVER: SocketOptions = {
 }
 _CHECK_MS = 500
 """How often a waiting client checks that the supervisor is still listening."""
+# The error for each exit code in a reply.
 _ERRORS: dict[int, type[ZraftError]] = {
     1: NotFound,
     2: InvalidRequest,
@@ -134,6 +135,7 @@ class ControlServer:
                 continue
             config = self._config
             addressee = addressee_of(last)
+            # Both names have two words, the cluster id and the path of the file. One common word is enough.
             if config is None or addressee is None or {*addressee.split()} & {*_name_of(config).split()}:
                 return received
             why = (
@@ -239,12 +241,13 @@ class ControlClient:
 
     def _await(self, request: Request, deadline: float, starting: int | None) -> Reply:
         """Return the reply to `request`; raise if the supervisor exits, or does not answer by `deadline`."""
-        stopped = False
+        has_stopped = False
         while (left_s := deadline - time.monotonic()) > 0:
             if self._watch.renew():  # Reconnecting has dropped the request before it was delivered.
                 self._send(request)
             check_keys([self._watch])
             wait_s = min(left_s, RENEW_S if self._watch.failures.is_failing else _CHECK_MS / 1_000)
+            # Wait for the reply, and also for the exit of a supervisor that is starting.
             ready = readable([self._socket, *([] if starting is None else [starting])], wait_s)
             if self._socket in ready:
                 reply = _decode_reply(self._socket.recv())
@@ -252,11 +255,11 @@ class ControlClient:
                     return reply
             elif starting in ready:
                 raise Unavailable("the supervisor exited before the cluster was ready")
-            elif stopped:
+            elif has_stopped:
                 break
             elif not ready and starting is None:
-                stopped = not listens(self._endpoint)  # Its last reply may still arrive: poll once more.
-        if stopped:
+                has_stopped = not listens(self._endpoint)  # Its last reply may still arrive: poll once more.
+        if has_stopped:
             raise Unavailable("the cluster was stopped before it answered")
         if request.verb in QUESTIONS:
             raise Unavailable("the supervisor is running but does not answer; if it is suspended, resume it with fg")

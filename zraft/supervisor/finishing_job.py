@@ -53,6 +53,7 @@ class JobFirst:
         if self._is_whole_cluster:
             self._bar_job(running, now_ms)
         for node in running:
+            # Turn a restart into a stop.
             if node.is_restarting:
                 node.stop(now_ms)
         serving = [node for node in running if node.answered and node.state is State.RUNNING]

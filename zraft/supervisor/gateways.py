@@ -68,7 +68,12 @@ class GatewayState(StrEnum):
 
 
 class _Gateway:
-    """The gateway of one node."""
+    """The gateway of one node.
+
+    Its life: it `is_new` until the supervisor opens its `listener`. At `start_at_ms`, or when a client connects, it
+    gets a `process`, which takes the listener over. It `serves` once that process says so. When the process exits,
+    `failure` says why, and `start_at_ms` has the time of the next start.
+    """
 
     def __init__(self, node: Node, random: Random) -> None:
         self.node = node
@@ -142,6 +147,7 @@ class Gateways:
         """Restart the gateway of a node, if it has old settings."""
         gateway = self._gateways.get(node)
         if gateway is not None and gateway.is_outdated and gateway.listener is None:
+            # Without a process, start it at once. Otherwise `handle_exit` does that, when the process has ended.
             gateway.start_at_ms = None if gateway.process else 0.0
             self._end(gateway)
 
@@ -283,7 +289,9 @@ class Announcement:
         self.deadline_ms = now_ms + OPEN_MS
         """When to call `lines` even if no gateway has changed."""
         self._shown: list[str] | None = None
+        """The lines of the last announcement; None before the first."""
         self._is_complete = False
+        """Whether all gateways were announced as open, so that nothing more is printed."""
 
     def lines(self, gateways: Gateways, now_ms: float) -> list[str]:
         """Return the new lines to print."""
@@ -395,6 +403,7 @@ def check_gateways(config: Config) -> None:
         host, port = _host_and_port(node)
         if (other := taken.setdefault(node.http, node.id)) != node.id:
             raise ConfigError(f"{node.http}: {other} and {node.id} have this http endpoint; give each its own")
+        # Port 0 stands for any port, so this only tests the address.
         if not ports.is_free(host, 0):
             raise ConfigError(
                 f"{node.http}: this host, which runs {node.id} and its gateway, does not have this address"

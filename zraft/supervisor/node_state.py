@@ -7,6 +7,9 @@ Time is an argument everywhere. These are the transitions; `paused` also ends wh
     running --exit with code 5 or 78, or 2 before its first answer--> failed
     running --stop--> stopped
     failed  --start--> running
+
+The exit code 5 is a storage error, 78 an unfit state machine, and 2 a configuration error. The *stop grace* is the time
+that a job gets to finish its work at a planned stop.
 """
 
 import signal
@@ -91,6 +94,9 @@ class ManagedNode:
     `spawn` starts the process, and may raise OSError. The node counts as hung once it has been unhealthy or silent
     for `hung_after_ms`. A clean stop may take `stop_ms` before SIGKILL, and up to `stop_grace_ms` more while the node
     keeps answering. `record` is told what happened to the process, and why.
+
+    To end a process, `_end` signals it, and notes the reason in `_ending`. `tick` kills it if it takes too long. When
+    it has exited, `handle_exit` chooses the next state from that reason, or else from the exit code.
     """
 
     def __init__(
@@ -204,6 +210,7 @@ class ManagedNode:
         """
         if self._kill_at_ms is None or not self.answered:
             return self._kill_at_ms
+        # `hung_at_ms` is here the time of the last healthy answer plus `stop_ms`.
         extended_ms = max(self._kill_at_ms, self.health.hung_at_ms(self.stop_ms))
         return min(extended_ms, self._kill_at_ms + self.stop_grace_ms)
 
@@ -219,7 +226,8 @@ class ManagedNode:
         """Start the process now."""
         assert self.process is None, f"{self.id} is already running"
         self._start_at_ms = None
-        self.restarts += is_restart
+        if is_restart:
+            self.restarts += 1
         try:
             self.process = self._spawn(self.id)
         except OSError as error:
@@ -329,7 +337,8 @@ class ManagedNode:
         self.process = None
         self._ending = None
         self._kill_at_ms = None
-        self._has_served |= self.health.status is not None
+        if self.health.status is not None:
+            self._has_served = True
         is_temporary = ending is None and self._is_temporary(code, error)
         gives_up = ending is None and code in _NO_RETRY and not is_temporary
         if gives_up:

@@ -4,6 +4,9 @@
 neither the nodes nor the supervisor: see `zraft.log_writer`.
 
 `recorded` and `followed` merge the log files of nodes by time, for ``zraft cluster logs``. They need no supervisor.
+
+A node also *echoes* two things in encoded lines: what its hooks print (`echo.Printed`), and which node leads
+(`echo.Leads`). Output is *late* if a hook has printed it while its node was down.
 """
 
 import json
@@ -26,6 +29,7 @@ OWN_NAME = "zraft"
 LOG_BYTES_MAX = 16 << 20
 """Size at which a log file is renamed to ``NAME.1`` and a new one is created."""
 _COLOURS = (36, 33, 32, 35, 34, 96, 93, 92, 95)
+"""The ANSI codes of the colours for the nodes."""
 
 
 class Prefixer:
@@ -240,7 +244,9 @@ class LogFile:
         data += self._file.read()
         self._file.close()
         found = self._lines(data)
-        return found + self._lines(self._file.read()) if self._open() else found
+        if self._open():  # Go on with the file that has the name now.
+            return found + self._lines(self._file.read())
+        return found
 
     def _open(self) -> bool:
         try:
@@ -253,12 +259,12 @@ class LogFile:
     def _was_replaced(self) -> bool:
         """Return whether another file has the name now, or the open one was truncated."""
         assert self._file is not None, "no file is open"
-        here = os.fstat(self._file.fileno())
+        opened = os.fstat(self._file.fileno())
         try:
-            there = self._path.stat()
+            named = self._path.stat()
         except (FileNotFoundError, NotADirectoryError):
             return True
-        return not os.path.samestat(here, there) or here.st_size < self._file.tell()
+        return not os.path.samestat(opened, named) or opened.st_size < self._file.tell()
 
     def _lines(self, data: bytes) -> list[LogLine]:
         *whole, self._rest = (self._rest + data).split(b"\n")
@@ -282,6 +288,7 @@ class ScriptLog(LogFile):
         for line in super()._lines(data):
             if (hook := _HOOK.fullmatch(_message(line.text))) is None:
                 continue
+            # A line without output announces the start of a run. The group "start" matches only for a bundled hook.
             if hook["output"] is None:
                 self._bundled_run = hook["run"] if hook["start"] else ""
             elif hook["run"] != self._bundled_run:

@@ -49,7 +49,7 @@ class NodeProcess:
         self._error_lines: deque[str] = deque(maxlen=_ERROR_LINES_KEPT)
         """The newest lines on standard error."""
         self._record: int | None = None
-        """The descriptor of its `call_record`, while it runs."""
+        """While it runs: the descriptor of the shared memory in which it notes long calls of state machines."""
         with suppress(OSError):  # Without one, a node in a long call counts as hung.
             self._record = call_record.create()
         try:
@@ -147,6 +147,7 @@ def with_own_code(environment: Mapping[str, str]) -> dict[str, str]:
         is_from_here = os.path.samefile(Path(__file__).parents[2], os.curdir)
     except OSError:  # The working directory is closed to this user.
         is_from_here = False
+    # SAFE_PATH has the variables that keep Python from searching the working directory.
     return {**environment, **({} if is_from_here or environment.get("PYTHONSAFEPATH") else SAFE_PATH)}
 
 
@@ -155,11 +156,15 @@ def leave_deleted_directory(config: Config) -> None:
     try:
         os.getcwd()
     except FileNotFoundError:
+        # Take the first of these that exists.
         os.chdir(next(filter(os.path.isdir, (os.environ.get("PWD", ""), os.path.dirname(config.path), "/"))))
 
 
 def changed_children() -> Iterator[tuple[int | None, int]]:
-    """Collect the children that have exited, or were suspended or continued, as `family.ended_children` does."""
+    """Collect the children that have exited, or were suspended or continued, as `family.ended_children` does.
+
+    Each item is a process id and its wait status. The id None means that children are left.
+    """
     return family.ended_children(os.WUNTRACED | os.WCONTINUED)
 
 

@@ -83,6 +83,7 @@ class ProcessLog:
         self._count += 1
         data = data_of(ProcessEvent(what=what, reason=reason or None, planned=is_planned))
         wall_ms = time.time_ns() // 1_000_000 if at_ms is None else at_ms
+        # The 1 is the version of the format. The supervisor has no term and no role, hence 0 and None.
         event = Event(1, self._cluster, node, self._boot_id, self._count, wall_ms, 0, None, "process", data)
         self._writer.write(events.as_json(event) + b"\n")
 

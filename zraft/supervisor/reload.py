@@ -36,7 +36,7 @@ def load_supervised(file: Path, environment: Mapping[str, str], text: str | None
 def check_scripts(settings: Config, flags: Mapping[str, str] = {}) -> list[str]:
     """Return the warnings about the hooks; raise `ConfigError` if a node could not run one.
 
-    `flags` is as for `check_commands`.
+    `flags` has the name of the flag for each hook that was given as a shell line, so that a message can name it.
     """
     mistakes, warnings = check_hooks(with_bundled(settings))
     if not mistakes:
@@ -49,6 +49,9 @@ def check_scripts(settings: Config, flags: Mapping[str, str] = {}) -> list[str]:
 
 class Reload:
     """The configuration file of a running supervisor, read again with the `environment` of its nodes.
+
+    Three configurations occur here: `running` is what the supervisor uses now, `_written` is what the file says, and
+    `config` is the latter without the nodes that are new in the file.
 
     Raises
     ------
@@ -68,22 +71,24 @@ class Reload:
         if obstacles := dict(self._obstacles()):
             others = ", ".join(key for key in self.changes if key not in obstacles)
             lines = [f"{key}: {why}" for key, why in obstacles.items()]
+            # One sentence for each obstacle, and a last one for the other edits, if there are any.
             raise ConfigError(".  ".join([*lines, *([f"Not applied either: {others}"] if others else [])]))
 
     def check(self, started: Config) -> list[str]:
         """Run the startup checks; return new warnings, and the edits since `started` that a restart cannot apply."""
         new = self.config
         running = self._running
-        node_keyring(new)
-        in_use = {node.http for node in running.nodes}
-        moved = replace(new, nodes=tuple(node for node in new.nodes if node.http not in in_use))
-        check_gateways(moved)
+        node_keyring(new)  # Raises if the secret cannot be read.
+        # Only new endpoints are checked, since the running gateways have their ports in use.
+        running_gateways = {node.http for node in running.nodes}
+        with_new_gateways = replace(new, nodes=tuple(node for node in new.nodes if node.http not in running_gateways))
+        check_gateways(with_new_gateways)
         keyed = zip(new._warning_keys, new.warnings, strict=True)
         warnings = [warning for key, warning in keyed if key not in running._warning_keys]
         warnings += check_scripts(new)
         if substitute := substitute_warning(new):
             warnings.append(substitute)
-        return [*warnings, *describe_unsupervised(moved), *self._unapplied(started)]
+        return [*warnings, *describe_unsupervised(with_new_gateways), *self._unapplied(started)]
 
     def _obstacles(self) -> Iterator[tuple[str, str]]:
         """Yield the key of each edit that forbids a restart, with the reason and the fix."""

@@ -135,6 +135,7 @@ def ready_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected | N
         for node in nodes.values()
         if node.state is State.RUNNING and node.restarts == 0 and _is_member(node.id, statuses[found.leader])
     )
+    # The voters whose data directories the leader has not recorded yet. They may not vote until it has.
     unregistered = unregistered_voters(statuses, statuses[found.leader])
     is_ready = all(node.id in found.agreeing and node.id not in unregistered for node in expected)
     return found if is_ready else None
@@ -202,7 +203,7 @@ def describe(cluster: str, nodes: Nodes, statuses: Mapping[NodeId, Status], gate
 
 def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dict[str, object]:
     """Return the row of one node. `status` is its recent answer, and `leader` that of the leader, if there are any."""
-    last = node.health.status if node.process else None
+    last_status = node.health.status if node.process else None
     if leader is None and status is not None and status.leader is None:
         leader = status  # The leader may be on another host.
     finishing = status.script.finishing if status and status.script else None
@@ -217,7 +218,7 @@ def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dic
     return {
         "node": node.id,
         "pid": node.process.pid if node.process else None,
-        "guard_pid": last.guard_pid if last else None,
+        "guard_pid": last_status.guard_pid if last_status else None,
         "state": node.state.value,
         "restarts": node.restarts,
         "role": role,

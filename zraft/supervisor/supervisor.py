@@ -70,6 +70,13 @@ class Supervisor:
     `command` returns the command line of a node. ``cluster ready`` shows the time since `process_start_ms`. `record` is
     told what happened to a node's process, and why. Once the cluster has been ready, each turn calls `report` with the
     cluster's health, the time, and what is wrong with the job. Without `report`, the health is not computed.
+
+    It goes through three phases:
+
+    1. The start: nodes are polled fast. Once all have answered (`_have_answered`), the gateways start. Once there is a
+       leader, the cluster is `_ready`.
+    2. Normal work: each `ManagedNode` decides about its own restarts, and commands run as `_tasks`.
+    3. The shutdown: `_shutdown` is set, and stops the nodes in order. The loop ends when it is complete.
     """
 
     def __init__(
@@ -93,6 +100,7 @@ class Supervisor:
         self._now_ms = boot_ms()
         """Time of the current turn."""
         self._process_start_ms = self._now_ms if process_start_ms is None else process_start_ms
+        # What the loop waits for.
         self._poller = zmq.Poller()
         self._connector = Connector("supervisor", config.cluster_id, keyring_of(config))
         self._status_poller = StatusPoller(self._connector, self._poller, config, environment)
@@ -100,6 +108,7 @@ class Supervisor:
         """Open output pipes by descriptor, also those of processes that have exited."""
         self._tasks: list[Task] = []
         """Commands in progress."""
+        # The shutdown.
         self._shutdown: Shutdown | None = None
         """Set once all nodes are being stopped."""
         self._has_children = True
@@ -107,6 +116,7 @@ class Supervisor:
         self._exit_code = 0
         self.failure = ""
         """Why a node could not load its state machines, if that has ended the start of the cluster."""
+        # The start.
         self._ready = False
         """Whether the cluster has been ready at least once."""
         self._unready_at_ms = self._now_ms + UNREADY_MS
@@ -117,10 +127,12 @@ class Supervisor:
         """How many invalid control messages were logged, and when."""
         self._random = random or Random()  # noqa: S311 - jitter
         self.nodes: dict[NodeId, ManagedNode] = {}
+        # The gateways.
         self._gateways = Gateways(self._spawn_gateway, self._log, self._random)
         self._listeners: set[int] = set()
         """The listening sockets of waiting gateways that are registered with the poller."""
         self._announcement: Announcement | None = None
+        """Prints where the gateways listen; None until the cluster is ready."""
         self._have_answered = False
         """Whether all nodes have answered at least once."""
         self._finishing_lines = FinishingLines(self._log)
@@ -186,8 +198,9 @@ class Supervisor:
     def diagnosis(self) -> str:
         """Return why the cluster is not ready."""
         statuses = self._statuses()
-        if out := next((each.stays_out for each in statuses.values() if each.stays_out), ""):
-            return out
+        # A node stays out if a recovery has superseded its data. The field is the text that says so.
+        if why_out := next((each.stays_out for each in statuses.values() if each.stays_out), ""):
+            return why_out
         if self.config.spans_hosts and statuses:
             return status.own_diagnosis(next(iter(statuses.values())))
         return status.diagnosis(self.nodes, statuses)
@@ -293,6 +306,7 @@ class Supervisor:
         self._listeners = wanted
 
     def _timeout_ms(self) -> float:
+        """Return how long the loop may sleep: until the earliest deadline of any of its parts."""
         due = [self._now_ms + SLOW_MS, self._status_poller.deadline_ms(node.id for node in self._polled_nodes())]
         due += [node.deadline_ms for node in self.nodes.values() if node.deadline_ms is not None]
         due += [task.deadline_ms for task in self._tasks]
@@ -358,14 +372,15 @@ class Supervisor:
 
     def _handle_stop_signal(self, number: int) -> None:
         """Begin the shutdown at the first signal, and kill all nodes at a later one."""
-        before_ms = self._signalled_ms
+        previous_signal_ms = self._signalled_ms
         self._signalled_ms = self._now_ms
         if self._shutdown is None:
             self._exit_code = 130 if number == signal.SIGINT else 0
             self._log(f"{signal.Signals(number).name}: stopping all nodes; a second signal kills them")
             self._printer.signalled()
             self.shut_down()
-        elif before_ms > -math.inf and self._now_ms - before_ms > SAME_SIGNAL_MS:
+        # A signal kills only if it follows an earlier one, and is not just a copy that a wrapper has forwarded.
+        elif previous_signal_ms > -math.inf and self._now_ms - previous_signal_ms > SAME_SIGNAL_MS:
             self._log("killing all nodes")
             self._shutdown.kill(self._now_ms)
 
@@ -375,9 +390,9 @@ class Supervisor:
             if received is None:
                 break
             self._start_task(received)
-        logged, when_ms = self._rejected
-        if self._control.rejected > logged and self._now_ms - when_ms >= _REJECTED_EVERY_MS:
-            self._log(f"dropped {self._control.rejected - logged} invalid messages on the control socket")
+        logged_count, logged_at_ms = self._rejected
+        if self._control.rejected > logged_count and self._now_ms - logged_at_ms >= _REJECTED_EVERY_MS:
+            self._log(f"dropped {self._control.rejected - logged_count} invalid messages on the control socket")
             self._rejected = (self._control.rejected, self._now_ms)
 
     def _start_task(self, received: ReceivedRequest) -> None:
@@ -391,6 +406,7 @@ class Supervisor:
             self._control.reply(received, exit_code=error.exit_code, message=str(error))
 
     def _tick(self) -> None:
+        """Do what is due for the nodes, the shutdown and the gateways, and send the status requests."""
         for node in self.nodes.values():
             if self._shutdown is None or node.process is not None:
                 node.tick(self._now_ms)
@@ -567,6 +583,9 @@ class Shutdown:
 
     Hooks may run for `scripts_ms` after their node has exited; then they are killed. With `job_first`, the gateways
     and the other nodes keep running until the job's node has stopped.
+
+    Each node has a *guard*, a process that runs its hooks and may outlive it. The guard has a *keeper* process for each
+    run of a hook.
     """
 
     def __init__(
@@ -625,6 +644,7 @@ class Shutdown:
                 node.stop(now_ms)
         if self.waits_for_job:
             self._stop_followers_after_job(now_ms)
+        # The leader is alone if no other node is running.
         self._stop_leader(is_alone={node.id for node in running} <= {self._leader}, now_ms=now_ms)
         if not running and has_children:
             self._end_scripts(now_ms)

@@ -29,10 +29,12 @@ class VerdictLines:
         """Print the present verdict if it is new and has lasted. `cause` is what is wrong with the job."""
         if verdict.level is self._shown_level and cause in self._shown_causes:
             self._pending_level = None
+        # A change that is seen for the first time starts the timer.
         elif verdict.level is not self._pending_level:
             self._pending_level = verdict.level
             self._since_ms = now_ms
         elif now_ms - self._since_ms >= LASTING_MS:
+            # At a new level, the causes that were shown at the old one are forgotten.
             self._shown_causes = {None, cause, *(self._shown_causes if verdict.level is self._shown_level else ())}
             self._shown_level = verdict.level
             self._pending_level = None

@@ -1,4 +1,11 @@
-"""A change of the job in a run directory: drafted as text, checked, compared with what runs, and only then saved."""
+"""A change of the job in a run directory: drafted as text, checked, compared with what runs, and only then saved.
+
+``zraft job set`` calls `draft`, then `outdated` to find the nodes that need a restart, and then `save` or
+`save_and_restart`. A job is saved in two places: its hooks are in the configuration file, and its *record* is in a file
+beside that. The record describes the shell in which ``-- CMD`` was given, above all its PATH.
+
+A *part* is a key directly below ``hooks``, such as ``leader`` or ``grace_ms``.
+"""
 
 import os
 import time
@@ -42,22 +49,28 @@ from zraft.system.clock import monotonic
 from zraft.system.links import is_below
 
 _ANSWER_S = 5.0
+"""How long `old_services` waits for a restarted node that does not answer."""
 _SCRIPT_VARIABLES = {f"ZRAFT_HOOKS_{event.upper()}" for event in PROGRAMS}
+"""The environment variables that would replace a hook of the file."""
 
 
 class Change(NamedTuple):
     """A checked change that is not saved yet."""
 
     edit: JobEdit
+    """The flags of the command."""
     text: str
+    """The new text of the configuration file."""
     record: JobRecord | None
     """The record of the shell in which a new ``-- CMD`` was given; None if the saved record stays."""
     before: Config
+    """The configuration as it is saved now."""
     after: Config
+    """The configuration that `text` describes."""
     old: Values
-    """The values of the saved job."""
+    """The saved job in a form that can be compared: its values from `before` and from the saved record."""
     new: Values
-    """The values of the job after the change."""
+    """The same for the job after the change."""
     warnings: list[str]
 
     @property
@@ -70,7 +83,9 @@ class Change(NamedTuple):
         """The keys under ``hooks`` that the change concerns, such as ``leader``."""
         parts = {_part(key) for key in steps_of(self.edit)}
         parts |= {each.key.partition(".")[0] for each in self.differences}
-        return parts | {*PROGRAMS} if "*" in parts else parts
+        if "*" in parts:  # A flag such as --cwd has the key hooks.*.cwd, since it concerns every hook.
+            return parts | {*PROGRAMS}
+        return parts
 
 
 @contextmanager
@@ -88,48 +103,64 @@ def exclusively(directory: Path) -> Iterator[None]:
 def draft(
     file: Path, edit: JobEdit, floating_ips: Sequence[str], answers: drift.Answers, shell: Mapping[str, str]
 ) -> Change:
-    """Return what the flags make of the job in `file`; raise `ConfigError` if that could not be saved or run."""
+    """Return what the flags make of the job in `file`; raise `ConfigError` if that could not be saved or run.
+
+    1. Apply the flags to the text of the file.
+    2. Check that text as the nodes would load it, and collect warnings.
+    3. If there is a new ``-- CMD``, make a new record from `shell`, the environment of this command.
+
+    `answers` are the statuses of the nodes. They tell which floating IPs the cluster has already.
+    """
+    # 1. The text.
     text = read_text(file, "the configuration")
     before = load_file_alone(str(file), text)
     directory = str(edit.cwd or typed_directory(file.parent))
     drops_addresses = [*floating_ips] == [NONE]
-    job = Job.of(before.hooks)
-    edited = replace(edit, floating_ips=() if drops_addresses else None).apply(job, Rules.AFRESH, directory)
+    saved = Job.of(before.hooks)
+    # AFRESH resets the settings that only describe the old program. The floating IPs are only removed here, by the
+    # empty tuple; None leaves them, and `_with_addresses` sets new ones.
+    edited_job = replace(edit, floating_ips=() if drops_addresses else None).apply(saved, Rules.AFRESH, directory)
     try:
-        text = with_scripts(text, job, edited, file)
+        text = with_scripts(text, saved, edited_job, file)
     except UnusualLayout as error:
         raise ConfigError(f"{file}: {error}, and restart the nodes of this host") from error
     if floating_ips and not drops_addresses:
         text = _with_addresses(file, text, edit, floating_ips, answers)
     after = load_file_alone(str(file), text)
-    # The nodes do not get this shell's hook variables. The flags are added so that an error can name the faulty one.
-    variables = {name: value for name, value in shell.items() if name not in _SCRIPT_VARIABLES}
-    settings_with_flags = load_supervised(file, Additions(steps_of(edit)).added_to(variables), text)
+
+    # 2. The checks. The nodes do not get this shell's hook variables, so those are left out. `Additions` puts the flags
+    # into the environment, so that an error can name the flag that has caused it.
+    node_variables = {name: value for name, value in shell.items() if name not in _SCRIPT_VARIABLES}
+    settings_with_flags = load_supervised(file, Additions(steps_of(edit)).added_to(node_variables), text)
     warnings = check_scripts(settings_with_flags, edit.flags_with_lines)
     if "follower" in edit.new_scripts and after.hooks.stop is not None:
         warnings.append(
             "the saved stop hook runs in place of the new follower hook when a node shuts down; if it does not stop"
             f" this service, change or remove hooks.stop in {file}, and restart the nodes"
         )
-    stop_ms = after.hooks.timeout_of("stop") if after.hooks.stop else None
-    if edit.follower_timeout_s and stop_ms and stop_ms > edit.follower_timeout_s * 1_000:
+    stop_timeout_ms = after.hooks.timeout_of("stop") if after.hooks.stop else None
+    if edit.follower_timeout_s and stop_timeout_ms and stop_timeout_ms > edit.follower_timeout_s * 1_000:
         warnings.append(
             f"a failover still allows for the longer timeout of the stop hook; set its timeout_ms in {file}"
         )
     warnings += start_notes.scripts_behind_link(after)
     warnings += start_notes.signalled_children(after, edit)
+
+    # 3. The record. `shell_record` is what would be written, and `new_record` is what would be read back from that.
+    # Only the latter can be compared with `old_record`.
     old_record = _saved_record(before)
     new_record = old_record
-    if (record := record_of(shell, edit)) is not None:
+    if (shell_record := record_of(shell, edit)) is not None:
         _refuse_certain_failure(settings_with_flags)
-        record = record._replace(variables=())
-        new_record = job_record.as_saved(file, record, directory)
+        # The job inherits from the nodes, and not from this shell, so the record lists none of this shell's variables.
+        shell_record = shell_record._replace(variables=())
+        new_record = job_record.as_saved(file, shell_record, directory)
         warnings += _forgotten_variables(settings_with_flags, old_record)
         warnings += _program_outside_of_release(new_record, directory)
     return Change(
         edit=edit,
         text=text,
-        record=None if new_record == old_record else record,
+        record=None if new_record == old_record else shell_record,
         before=before,
         after=after,
         old=saved_job.values_of(before, old_record),
@@ -171,6 +202,7 @@ def _program_outside_of_release(record: JobRecord, cwd: str) -> Iterator[str]:
 
 
 def _saved_record(settings: Config) -> JobRecord:
+    """Return the record of the saved job; an empty one if it is damaged."""
     try:
         return JobRecord.of(settings)
     except ValueError:  # The check of the hooks reports a damaged record, unless the change does away with it.
@@ -183,9 +215,11 @@ def _with_addresses(file: Path, text: str, edit: JobEdit, texts: Sequence[str], 
     if not settings.spans_hosts:
         raise ConfigError("--floating-ip: is for a cluster on several hosts; see zraft help floating-ip")
     wanted = floating_ip.checked(texts)
-    others = addresses.configured(answers.values())
-    of_cluster = {*Job.of(settings.hooks).ips}.union(*others.values()) if others else None
-    if (error := floating_ip.obstacle(wanted, of_cluster)) is not None:
+    addresses_by_node = addresses.configured(answers.values())
+    # Another host may rightly hold an address of the cluster. None means that these are unknown, since no node has
+    # reported any.
+    cluster_ips = {*Job.of(settings.hooks).ips}.union(*addresses_by_node.values()) if addresses_by_node else None
+    if (error := floating_ip.obstacle(wanted, cluster_ips)) is not None:
         raise error
     return floating_ip.with_hooks(
         text, settings, wanted, JobEdit(grace_s=edit.grace_s, follower_timeout_s=edit.follower_timeout_s)
@@ -203,23 +237,26 @@ def outdated(change: Change, reports: Mapping[NodeId, effective.Report]) -> dict
     Raises `ConfigError` if a flag or variable of a node would override the change.
     """
     wanted = reported_values(effective.report_of(change.after))
-    found = {}
+    keys_by_node = {}
     for name, report in reports.items():
         keys = differing_keys(reported_values(report), wanted)
-        overrides = {
+        # For each part that a flag or variable of this node sets: the name of that flag or variable.
+        override_origins = {
             _part(key): each.origin
             for key, each in report.settings.items()
             if key.startswith("hooks.") and each.beats_file
         }
         for part in map(_part, keys):
-            if part in overrides and part in change.parts:
-                raise _override_error(name, part, overrides[part], report)
-        keys = [key for key in keys if _part(key) not in overrides]
+            if part in override_origins and part in change.parts:
+                raise _override_error(name, part, override_origins[part], report)
+        # The remaining overrides do not concern this change, and a restart would not remove their differences.
+        keys = [key for key in keys if _part(key) not in override_origins]
+        # A node reports only a checksum of the PATH of its job.
         if "path" in change.new and report.path_checksum not in (None, job_record.checksum(change.new["path"])):
             keys.append("path")
         if keys:
-            found[name] = keys
-    return found
+            keys_by_node[name] = keys
+    return keys_by_node
 
 
 def _override_error(node: NodeId, part: str, origin: str, report: effective.Report) -> ConfigError:
@@ -251,24 +288,27 @@ def save_and_restart(
         save(file, change)
         try:
             yield from restart(settings, None, launch.patience_s(settings), progress=progress)
-            left = outdated(change, drift.local_reports(settings, drift.running(settings)))
+            still_outdated = outdated(change, drift.local_reports(settings, drift.running(settings)))
         except OutdatedSupervisor:
             raise
         except NothingRestarted as error:
             raise NothingRestarted(f"{error}, and nothing was saved") from error
         except ZraftError as error:
             raise ZraftError(f"the job is saved, but not applied everywhere: {error}") from error
-    if left:
+    if still_outdated:
         raise ZraftError(
-            f"the job is saved, but another one is still in effect on {' '.join(left)}; run zraft cluster down, and"
-            " zraft cluster up"
+            f"the job is saved, but another one is still in effect on {' '.join(still_outdated)};"
+            " run zraft cluster down, and zraft cluster up"
         )
 
 
 def old_services(
     settings: Config, before: Mapping[NodeId, effective.Report], saved: effective.Report
 ) -> list[OldService]:
-    """Ask the restarted nodes which services they have left behind; see `left_behind`."""
+    """Ask the restarted nodes which services they have left behind.
+
+    `before` has the settings of each node before its restart, and `saved` those of the file now.
+    """
     until = monotonic() + _ANSWER_S
     while True:
         answers = drift.running(settings)

@@ -1,4 +1,8 @@
-"""What a start says about the user's hooks: their risks, where their output is, and which variables they lack."""
+"""What a start says about the user's hooks: their risks, where their output is, and which variables they lack.
+
+A hook is the user's *own* unless it is one of the samples that come with zraft (`bundled`). An *event* is the name of a
+hook in the configuration, such as ``leader``.
+"""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -17,7 +21,9 @@ from zraft.job.scriptenv import ScriptEnvironment
 from zraft.job.shellwords import simple_commands, variables_read
 
 _SET_ANYWAY = ("PATH", "PWD", "OLDPWD", "PPID", "IFS", "LINENO", "OPTIND", "OPTARG", "ZRAFT_FLOATING_IPS")
+"""Variables that a hook has in any case, because the shell or zraft sets them."""
 _WITH_OUTPUT = ("TRACE", "DEBUG", "INFO")
+"""The log levels at which the output of hooks is logged."""
 
 
 def hook_notes(settings: Config, *, is_job_new: bool = True, is_supervised: bool = False) -> list[str]:
@@ -75,6 +81,7 @@ def has_failover_note(settings: Config) -> bool:
 
 
 def _failover_note(settings: Config) -> str:
+    """Return how long the job pauses when the host of the leader is lost, and which setting shortens that."""
     loss = host_loss(hook_settings(settings, "", {}), settings.election.timeout_upper_ms)
     assert loss is not None, "the leader hook is the user's own"
     if loss.power_off_ms is not None:
@@ -105,16 +112,16 @@ def output_lines(settings: Config, where: str) -> list[str]:
 def missing_variables(settings: Config, variables: Mapping[str, str], file: Path) -> Iterator[str]:
     """Yield a note on the `variables` of ``--env-file`` that a hook does not get; without their values."""
     wanted = [name for name in variables if not name.startswith(PREFIX) and name not in base_environment(variables)]
-    lacking: dict[tuple[str, ...], list[str]] = {}
+    events_by_missing_names: dict[tuple[str, ...], list[str]] = {}
     for event, script in _own_scripts(settings).items():
         given = ScriptEnvironment.of(script, settings).env
         if names := tuple(name for name in wanted if name not in given and not script.inherit_env):
-            lacking.setdefault(names, []).append(event)
+            events_by_missing_names.setdefault(names, []).append(event)
     if file.is_file() and not any(name.startswith(PREFIX) for name in variables):
         fix = f"add --script-env-file {quote(str(file))}"
     else:
         fix = f"put them into a file without {PREFIX} variables, and add --script-env-file FILE"
-    for names, events in lacking.items():
+    for names, events in events_by_missing_names.items():
         scripts = f"{' and '.join(events)} {'hooks do' if events[1:] else 'hook does'}"
         yield f"the {scripts} not get {', '.join(names)} of {file}, which is for the nodes; {fix}"
 
@@ -139,7 +146,8 @@ def unread_variables(settings: Config, flags: Mapping[str, str], shell: Mapping[
         file = Path(script.cwd or "", ".env")
         if event == "leader" and script.env_file is None and ".env" not in line and file.is_file():
             lacking.append(f"the variables of {file}")
-        found += [f"{flags[event]} does not get {', '.join(lacking)}"] if lacking else []
+        if lacking:
+            found.append(f"{flags[event]} does not get {', '.join(lacking)}")
     fix = "add --script-env-file FILE, or give the job as -- CMD, which inherits your environment"
     return ["; ".join([*found, fix])] if found else []
 

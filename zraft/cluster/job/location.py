@@ -26,6 +26,7 @@ class JobPlace:
         self._has_failed = False
         """Whether the last query failed, so that a series of failures is reported once."""
         self._due = 0.0
+        """When to ask the nodes next."""
 
     def look(self) -> None:
         """Ask the nodes, unless they have just been asked."""
@@ -41,6 +42,7 @@ class JobPlace:
         self._due = monotonic() + ASK_EVERY_S
 
     def _ask(self) -> None:
+        """Ask where the job runs, and report a new node unless it is on this host."""
         self._config, statuses = ask_all(self._config)
         job = job_state(statuses)
         if job.run is None or job.run.node == self._node:

@@ -9,6 +9,8 @@ the pending cleanup, but only the command still knows the old hooks. This module
 
 A *release* is the directory to which a link such as ``current`` points. A cleanup must run in the release in which the
 service was started, so a pending cleanup records where the `links` pointed then; see `zraft.system.links`.
+
+A `Report` is the settings that a node runs with, as it reports them in its status.
 """
 
 import os
@@ -149,6 +151,7 @@ def _old_service(node: NodeId, fate: Fate, report: Report, cleanup: _Script, *, 
     program = cleanup.command.program
     command = str(cleanup.command)
     if isinstance(cleanup.command, Arguments):
+        # `as_it_stood` resolves a path with the links as they pointed when the service was started.
         program = as_it_stood(os.path.join(cleanup.cwd, program), links) if "/" in program else program
         command = str(Arguments(program, (*cleanup.command.arguments, cleanup.event, "follower", node)))
     hooks = reported_job(report).hooks()
@@ -157,10 +160,12 @@ def _old_service(node: NodeId, fate: Fate, report: Report, cleanup: _Script, *, 
         cluster=report.settings["cluster.name"].value,
         programs={cleanup.event: Program((program, *cleanup.command.arguments), hooks.timeout_of(cleanup.event))},
         grace_ms=hooks.grace_ms,
+        # Of the variables of the node, keep those with which zraft commands in the hook find the cluster.
         base_env={each.origin: str(each) for each in report.settings.values() if each.origin in FINDING},
         config_path=report.file,
         endpoints={},
     )
+    # The node goes from leader to follower, because it shuts down. `run_order` builds what it would send to its guard.
     context = RunContext("follower", "leader", term, "shutdown", leader=None, leader_before=None, commit_index=0)
     order = run_order(settings, cleanup.event, 1, context)
     variables = {name: value for name, value in order["env"].items() if name.startswith("ZRAFT_")}

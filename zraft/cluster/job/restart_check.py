@@ -26,6 +26,7 @@ def why_stuck(nodes: VoterCount, states: States, where: str) -> str:
     if frozen := [name for name, state in states.items() if state == State.PAUSED]:
         commands = " and ".join(f"zraft cluster resume {name}{where}" for name in frozen)
         return f"fault injection has paused {' '.join(frozen)}; first run {commands}"
+    # Each node with those from which it is partitioned. Only the cuts that involve a node of this host matter.
     cuts = [(name, each.cut_off_from) for name, each in nodes.known.items() if each.cut_off_from]
     cuts = [(name, others) for name, others in cuts if states.keys() & {name, *others}]
     if not cuts:
@@ -36,6 +37,7 @@ def why_stuck(nodes: VoterCount, states: States, where: str) -> str:
 
 def why_needed(nodes: VoterCount, states: States) -> str:
     """Return which voters of this host the working quorum cannot spare for a restart; empty if there are none."""
+    # A negative `spare` means that the quorum is lost already.
     if len(nodes.voters.names) < _TOLERANT_FROM or nodes.spare < 0 or leading(nodes.known) is None:
         return ""
     up = {*nodes.up, *stopped_nodes(states)}

@@ -28,6 +28,7 @@ class ForkedDigester:
 
     def __init__(self) -> None:
         self._at: Index = 0
+        """The log index of the state whose digests were last requested."""
         self._running: tuple[SnapshotChild, mmap.mmap] | None = None
         """The child, and the shared memory for its result."""
         self._failure = ""
@@ -38,7 +39,7 @@ class ForkedDigester:
         self._end(SnapshotChild.abandon)
         self._at = at
         try:
-            result = mmap.mmap(-1, _RESULT_BYTES)
+            result = mmap.mmap(-1, _RESULT_BYTES)  # With -1, this is shared memory without a file.
             self._running = SnapshotChild(lambda: _write(result, make()), NICENESS), result
         except OSError as error:
             self._failure = f"cannot start a process: {error.strerror}"

@@ -93,6 +93,10 @@ class DiskThread:
     """Implements `WriteQueue` with a thread, and a descriptor that is readable when there are results.
 
     The thread calls `Store.prepare` after each write, and as long as nothing else waits.
+
+    A write goes this way: `submit` puts it into `_queue` and `_pending`. The thread writes it, moves its id to
+    `_durable`, and rings the bell. The loop then gets the id from `completed`. As a shortcut for a small write on a
+    fast disk, `submit` waits on the lock `_write_done`, and no bell is needed.
     """
 
     def __init__(
@@ -105,6 +109,7 @@ class DiskThread:
         self._now_ms = now_ms or boot_ms
         self.syncs = SyncTimes(self._now_ms)
         self._counters = counters or NodeCounters("")
+        # What passes between the loop and the thread.
         self._queue: SimpleQueue[Write | Job | None] = SimpleQueue()
         """Writes and other jobs for the thread; None ends it."""
         self._pending: deque[tuple[int, float]] = deque()
@@ -113,17 +118,20 @@ class DiskThread:
         """Ids of durable writes; the thread appends, the loop removes."""
         self._news: deque[DiskNews] = deque()
         """Results about snapshots; the thread appends, the loop removes."""
+        # The timing of the last write.
         self._is_fast = False
         """Whether the last write took less than `AWAIT_MS`."""
         self._wrote_ms = 0.0
         """When the last write was durable."""
         self._settle_in_ms = SETTLE_MS
         """How long the thread may wait before it records the last write in a metadata slot."""
+        # The shortcut for small writes.
         self._awaited = False
         """Whether the event loop waits in `submit`. The loop sets it; the thread or the loop clears it."""
         self._write_done = Lock()
         """Released by the thread when the awaited write is durable."""
         self._write_done.acquire()
+        # Failure, and waking the loop.
         self._failure: StorageError | None = None
         """The first failure, set by the thread; nothing becomes durable after it."""
         self._failure_raised = False
@@ -133,7 +141,7 @@ class DiskThread:
         self._bell = Bell()
         """Wakes the event loop when there are results, and when the snapshot process has exited."""
         self._child: tuple[Draft, SnapshotChild] | None = None
-        """The snapshot process, if one runs; only the loop uses it."""
+        """The description of a snapshot and the process that writes it, if one runs; only the loop uses it."""
         self._thread = Thread(target=self._run, name="disk", daemon=True)
         self._thread.start()
 
@@ -265,6 +273,7 @@ class DiskThread:
         self._queue.put(lambda: self._store.keep(draft, failure))
 
     def _run(self) -> None:
+        """Run the thread: write each batch, do the job that follows it, and report the results, until closed."""
         sync_watcher.set(self.syncs)
         try:
             while (work := self._next_work()) is not None:
@@ -302,7 +311,7 @@ class DiskThread:
             if queue.empty():
                 return batch, None
         if batch:
-            queue.put(None)  # For the next call.
+            queue.put(None)  # The batch comes first, so the next call must find the request to end again.
         return (batch, None) if batch else None
 
     def _wait(self) -> Write | Job | None:

@@ -30,6 +30,7 @@ class ForkedExport:
     def __init__(self, make: Callable[[], Iterable[bytes]]) -> None:
         self._resources = ExitStack()
         self._taken = 0
+        """How many pieces the node has taken."""
         self._has_all = False
         """Whether the end marker of the export was read."""
         self._failure: StorageError | None = None
@@ -79,6 +80,7 @@ class ForkedExport:
             return StorageError(str(outcome or "a state machine has ended the snapshot process"))
         if not outcome.machine:
             return StorageError(outcome.reason)
+        # The reason is the text of such an error already. Remove its beginning, or that would appear twice.
         return SnapshotFailed(outcome.machine, outcome.reason.removeprefix(str(SnapshotFailed(outcome.machine, ""))))
 
     def close(self) -> None:

@@ -94,14 +94,14 @@ class SnapshotChild:
         if signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:  # The node may inherit this from its parent process.
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # With SIG_IGN, the kernel would discard the exit status.
         # A signal between fork and `_detach` must not run a handler of the node: it stays pending.
-        before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         try:
-            node = os.getpid()
+            node_pid = os.getpid()
             self.pid = os.fork()  # noqa: TID251 - the only copy of a node that goes on without exec
             if self.pid == 0:
-                _run(write, node, niceness, self._message, keep)
+                _run(write, node_pid, niceness, self._message, keep)
         finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, before)
+            signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
         try:
             self._exit = ExitWatch(partial(_wait, self.pid), bell)
         except OSError:
@@ -154,7 +154,10 @@ def _wait(pid: int) -> int:
 
 
 def _run(write: Callable[[], None], node: int, niceness: int, message: mmap.mmap, keep: Container[int]) -> NoReturn:
-    """Run the child: call `write`, and exit."""
+    """Run the child: call `write`, and exit.
+
+    `node` is the process id of the parent, and `message` the shared memory for an error text.
+    """
     code = BROKEN
     try:
         gc.disable()

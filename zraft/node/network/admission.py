@@ -10,6 +10,7 @@ from zraft.wire.authenticator import EVENTS
 from zraft.wire.handshakes import ACCEPTED, UNDECIDED, UNKNOWN
 
 _STATUS = {True: ACCEPTED, False: UNKNOWN, None: UNDECIDED}
+"""The answer to the authenticator for each result of `Access.admits`."""
 
 
 class Admission:

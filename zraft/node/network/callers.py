@@ -13,6 +13,7 @@ from zraft.system.traffic import identity_of
 from zraft.wire.authenticator import user_of
 
 _KEPT_MIN = 1_024
+"""Closed connections are not pruned while fewer than this many are tracked."""
 
 
 class _Connection(NamedTuple):

@@ -36,8 +36,11 @@ class _Link:
     boot_id: int | None = None
     """The boot id of the process that last sent from this address."""
     idle_rounds: int = 0
+    """For how many rounds nothing was sent."""
     failing_rounds: int = 0
+    """For how many rounds in a row handshakes have failed."""
     resting_rounds: int = 0
+    """How many rounds of the backoff are left."""
 
     def close(self) -> None:
         if self.watch is not None:

@@ -67,6 +67,7 @@ class ConnectionLimit:
         with self._events, suppress(zmq.ZMQError):  # The context is closed if the node could not start.
             while self._take_events():
                 self._close_excess()
+                # Wait for the next event, but at most until the earliest excess connection must be closed.
                 due_s = next(iter(self._excess.values())) - time.monotonic() if self._excess else None
                 self._events.poll(None if due_s is None else max(0, int(due_s * 1_000) + 1))
 

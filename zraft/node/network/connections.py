@@ -51,8 +51,10 @@ class Connections:
         boot_id = new_boot_id()
         cluster_id = config.cluster_id
         self.rejected = Rejections(clock.now_ms)
+        """Counts and logs invalid messages."""
         self.counters = counters = NodeCounters(node, SILENT_INTERVALS * config.heartbeat.interval_ms / 1_000)
         self.addressee = Addressee(node, clock.now_ms, logger.warning)
+        """Decides whether a message is meant for this node."""
         self.resolver = resolver = None if config.discovery.dns is None else resolver_of(config)
         self.name_watch = (
             None if resolver is None else NameWatch(resolver, Process(node, boot_id), cluster_id, logger.info)
@@ -104,6 +106,7 @@ class Connections:
         self.peers.disconnect_removed(raft)
         self.peers.follow_orders(raft)
         self.transport.claimants.renew()
+        # A restore makes the term leap to a huge number, which no elections could reach.
         self.transport.other_clusters.may_be_restored = raft.term >= LEAP_MIN
         self.transport.other_clusters.look()
         if self.name_watch is not None:

@@ -44,7 +44,9 @@ class HeartbeatLane:
         self._is_usable = False
         """Whether heartbeats may take the second connection."""
         self._has_broken = False
+        """Whether the main connection has broken since the last call of `take_break`."""
         self._delays_replacement = False
+        """Whether the main connection is kept for longer than usual, although it stalls."""
 
     @property
     def refusal(self) -> str:
@@ -90,6 +92,7 @@ class HeartbeatLane:
             return
         self._main.renew()
         self._second.renew()
+        # The reports of the socket say whether the connection has broken.
         if self._main.take_reports():
             self._has_broken = True
             self._broken_at = now
@@ -99,6 +102,7 @@ class HeartbeatLane:
         self._checked_at = now
         self._delivered = traffic.bytes_delivered
         self._is_usable = traffic.bytes_delivered > 0 and now < self._advanced_at + self._patience_s
+        # The first condition means that the main connection has just advanced.
         if self._advanced_at == now and self._delays_replacement:
             self._delay_replacement(False)
         elif not self._delays_replacement and self._stalls_again(now):
@@ -110,6 +114,7 @@ class HeartbeatLane:
         patience_s = self._patience_s
         if stalled_s < patience_s / 2 or self._advanced_at > self._broken_at + REPLACEMENT_TIMEOUTS * patience_s:
             return False
+        # Has the peer acknowledged heartbeats in the second half of the stall? The factor turns seconds into ms.
         return self._second.traffic().since_acknowledgement_ms < 1_000 * stalled_s / 2
 
     def _delay_replacement(self, delays: bool) -> None:

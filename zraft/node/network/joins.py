@@ -72,8 +72,10 @@ class Joins:
         wanted = {*msgspec.structs.astuple(request.endpoints)}
         for node, at in members.items():
             is_new = node in current.learners and node not in current.disk_ids and node not in current.outgoing
+            # With several names in the request, the user has chosen none. Then the endpoints alone identify the node.
             if is_new and at == request.endpoints and (node in request.names or len(request.names) > 1):
                 return node
+            # Raise for the first endpoint that both have, if there is one.
             for endpoint in sorted(wanted & {*msgspec.structs.astuple(at)}):
                 raise Refused(
                     f"{endpoint} is an address of the member {node}; choose other ports with --listen, or if {node} is"

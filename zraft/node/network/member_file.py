@@ -1,4 +1,8 @@
-"""Keeps ``membership.file`` up to date, and reads the operator's move orders; see `zraft.config.members`."""
+"""Keeps ``membership.file`` up to date, and reads the operator's move orders; see `zraft.config.members`.
+
+That file has the endpoints of all members. A *move order* comes from ``zraft member move``, and tells this node the new
+endpoints of a member before the log has them.
+"""
 
 from collections.abc import Mapping
 from concurrent.futures import Future, ThreadPoolExecutor

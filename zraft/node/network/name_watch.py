@@ -46,6 +46,7 @@ class NameWatch:
 
         Such twins accept no message at all, so that older versions count neither of them.
         """
+        # The addresses of the twins, by their node id.
         twins = self._twins.places
         return sender not in twins and self._me.node not in twins
 
@@ -59,6 +60,7 @@ class NameWatch:
         lookup = self._resolver.look()
         if lookup is None or lookup is self._lookup:
             return
+        # The processes of this cluster that the name leads to. One with several addresses keeps the lowest.
         listed = {
             Process(each.node, each.boot_id): address
             for address, each in sorted(lookup.answers.items(), reverse=True)
@@ -68,6 +70,7 @@ class NameWatch:
         self._lookup = lookup
         self._now_ms = now_ms
         self._heard_at = {process: at for process, at in self._heard_at.items() if now_ms < at + HEARD_MS}
+        # This process and those that have called it are running too, even if the name does not lead to them.
         self._find_twins(dict.fromkeys((self._me, *heard_since_last_lookup), _ELSEWHERE) | listed)
         self._remember_hosts(lookup)
         self._unlisted_since = min(self._unlisted_since, now_ms) if self._is_unlisted(lookup) else inf

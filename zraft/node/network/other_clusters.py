@@ -4,6 +4,9 @@ Both clusters can notice it. In plain text, the messages of the old one and the 
 cluster. With different secrets no message passes: the old cluster is not let in, and the new one only sees handshakes
 fail at its peer port. Any process can cause that, so it is only a warning, and never a *conflict*, which degrades the
 cluster's health.
+
+A *caller* is another cluster that sends to this node. A *refuser* is a process at the address of a peer that rejects
+the messages of this node.
 """
 
 from collections.abc import Callable, Mapping
@@ -72,6 +75,7 @@ class OtherClusters:
         """The peer port, and its monitor."""
         self._failing_since = inf
         self._failed_at = -inf
+        """When a handshake last failed for another secret. `_failing_since` is when that series of failures began."""
         self.may_be_restored = False
         """Whether the term has leapt, as after a restore. Then no mistaken ``zraft init`` has made this cluster."""
 
@@ -98,6 +102,7 @@ class OtherClusters:
         self._callers = {cluster: each for cluster, each in self._callers.items() if now < each.last_at + QUIET_MS}
         if now >= self._failed_at + FAILING_PAUSE_MS:
             self._failing_since = inf
+        # Read the reports of the monitor, and see whether any has the reason of another secret.
         if self._port is not None and {why for _, why in sockets.reports(self._port[1])} & {*_OF_OTHER_KEYS}:
             self._failing_since = min(self._failing_since, now)
             self._failed_at = now

@@ -75,6 +75,7 @@ class PeerLinks:
         connection tells the peer where to answer.
         """
         lane = self._lanes.get(node)
+        # Use the main connection if there is no second one, if that cannot be used, or if the peer is silent.
         if lane is None or not lane.send(frames) or not (node in self.heard or node in self._heard_before):
             sockets.send(self._links[node][1], frames)
         return lane is None or not lane.take_break()
@@ -203,13 +204,15 @@ class PeerMembership:
         """Connect to new members; called in every turn of the event loop."""
         current = raft.memberships.current
         addresses = self.addresses
+        # These three are replaced, and never changed in place. So comparing their identity is enough.
         if (
             current is self._membership
             and addresses.ahead is self._overrides[0]
             and addresses.orders is self._overrides[1]
         ):
             return
-        self._membership, self._overrides = current, (addresses.ahead, addresses.orders)
+        self._membership = current
+        self._overrides = (addresses.ahead, addresses.orders)
         endpoints = self.addresses.of(current)
         self.clients.clear()
         peers = {node: at.peer for node, at in endpoints.items() if node != self._id}
@@ -234,6 +237,7 @@ class PeerMembership:
 
     def disconnect_removed(self, raft: Raft) -> None:
         """Disconnect removed members. Called now and then, since a leader goes on sending to them for a while."""
+        # A leader still has a progress for each removed member to which it sends.
         leaving = raft.role.progress if isinstance(raft.role, Leader) else ()
         self._links.disconnect_others({*self.clients, *leaving})
 
@@ -242,6 +246,7 @@ class PeerMembership:
         orders = self.addresses.orders = self._file.orders
         committed = raft.memberships.at(raft.log.commit_index)
         is_current = committed is raft.memberships.current
+        # An order is done if it no longer changes the committed address. None is deleted while the membership changes.
         done = {node: each for node, each in orders.items() if not self.addresses.ordered(node, committed)}
         self._file.renew_orders(done if is_current else {})
 

@@ -15,6 +15,16 @@ message is validated first. An invalid one is counted, reported at a limited rat
 is meant for another node or cluster is refused (`wire.addressing`).
 
 `FaultyLinks` drops messages on purpose, to test partitions.
+
+Terms:
+
+* A *boot id* is a random number for one process of a node. It is part of the routing id of each connection.
+* A *guest* is a sender that is not a member in this node's log yet, but must be answered.
+* A *claimant* is a process that claims to be a member, at another address than the membership has.
+* Each ``zraft cluster recover`` begins a new *generation*. A `Presence` is the message by which generations find each
+  other.
+* `poller.touched` must follow each use of a socket that may leave messages unread, since such a use can consume the
+  signal that wakes the poller.
 """
 
 import resource
@@ -108,8 +118,8 @@ class Transport:
     """All sockets of one node.
 
     `rejected` is called with the socket's name and the reason for each invalid message. `advertised` is the endpoint at
-    which peers reach this node, if it listens at another. Without a `keyring`, traffic is plain text. See
-    `HeartbeatLane` for `patience_s`.
+    which peers reach this node, if it listens at another. Without a `keyring`, traffic is plain text. Heartbeats
+    stop overtaking on their own connection when the main one has delivered nothing for `patience_s`.
     """
 
     def __init__(
@@ -126,6 +136,7 @@ class Transport:
         addressee: Addressee | None = None,
         keyring: Keyring | None = None,
     ) -> None:
+        # Who this node is, and what its messages say about it.
         self._me = me
         self._moved_to = ""
         """The other address to which this node's host name resolves now; empty if it has not changed."""
@@ -138,6 +149,7 @@ class Transport:
         """The warning that replies to clients carry while another generation serves too."""
         self._peer_codecs: dict[NodeId, Codec] = {}
         """A codec for each peer, since each sees another boot id; see `addressing.boot_id_towards`."""
+        # Messages that are invalid or misdirected, and the counters.
         self._addressee = addressee or Addressee(me.id, boot_ms, logger.warning)
         self._rejected = rejected
         self.other_clusters = OtherClusters(cluster_id, boot_ms)
@@ -150,6 +162,7 @@ class Transport:
         """Messages to these peers are dropped: an injected fault."""
         self.deaf_to: frozenset[NodeId] = frozenset()
         """Messages from these peers are dropped: an injected fault."""
+        # The sockets, and who may connect to them.
         self._factory = SocketFactory(keyring)
         self._authenticator: Authenticator | None = None
         self._encrypts_peers = keyring is not None and sockets.is_tcp(me.peer)
@@ -215,7 +228,7 @@ class Transport:
 
     def leave_clients(self) -> None:
         """Close the client socket when it is no longer read, so that clients ask another node at once."""
-        self._limits.pop(0).close()
+        self._limits.pop(0).close()  # That of the client socket.
         self.poller.unregister(self.clients)
         self.clients.close()
 
@@ -391,11 +404,11 @@ class Transport:
             except zmq.Again:
                 return
             self._wanted.clear()
-            if frame[:1] == b"\x01":
+            if frame[:1] == b"\x01":  # A subscription; the topic follows.
                 if not self._topics:
                     logger.debug("first subscriber to events")
                 self._topics.add(frame[1:])
-            elif frame[:1] == b"\x00":
+            elif frame[:1] == b"\x00":  # A cancellation.
                 self._topics.discard(frame[1:])
                 if not self._topics:
                     logger.debug("no more subscribers to events")
@@ -414,7 +427,7 @@ class Transport:
         """
         # The I/O thread closes the old endpoint asynchronously. On tcp, binding before that would fail. On ipc it would
         # succeed, and closing the old socket would then remove the path of the new one.
-        self._limits.pop().close()
+        self._limits.pop().close()  # That of the event socket.
         closing = sockets.monitor(self.events, zmq.EVENT_CLOSED)
         self.events.unbind(self.events.get_string(zmq.LAST_ENDPOINT))
         closing.poll(_UNBIND_MS_MAX)
@@ -434,7 +447,11 @@ class Transport:
     def _receive(
         self, socket: Socket, name: str, kinds: dict[int, type[msgspec.Struct]], count_max: int
     ) -> Iterator[tuple[bytes, Received, int]]:
-        """Yield at most `count_max` valid messages of these kinds, as (connection, message, size)."""
+        """Yield at most `count_max` valid messages of these kinds, as (connection, message, size).
+
+        The *addressee* is the node that the sender expects at this address; None if the sender has not named one. A
+        message for another node or cluster gets a refusal, and is not yielded.
+        """
         for taken in range(count_max):
             if taken and not sockets.waits(socket):
                 return
@@ -457,7 +474,7 @@ class Transport:
                 # The message may be of another cluster. Then tell its sender, and note that cluster.
                 sender_codec = self._codec.of_sender(frames)
                 if sender_codec is not self._codec and (addressee is not None or socket is not self.peers_in):
-                    with suppress(ProtocolError):  # Otherwise it is a valid message of another cluster.
+                    with suppress(ProtocolError):  # If it is invalid for that cluster too, it is only dropped.
                         foreign = sender_codec.decode(frames, kinds)
                         self._refuse_misdirected(socket, connection, getattr(foreign.message, "id", 0))
                         if socket is self.peers_in:

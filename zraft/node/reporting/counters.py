@@ -53,6 +53,7 @@ _WATCH_MACHINES = frozenset((CHANGES, QUERY_WATCHES))
 """The machine names that mark a query as a watch."""
 _OUTCOMES = (*(outcome.name.lower() for outcome in Outcome), "redirected")
 _REDIRECTED = len(Outcome)
+"""The position of "redirected" in `_OUTCOMES`. Each other outcome is counted at its own number."""
 Value = TypeVar("Value")
 now_s = time.perf_counter
 
@@ -189,20 +190,23 @@ class ClientRequests:
         opened = self._open.pop((client, reply.id), None)
         if opened is None:  # The client has used this number twice.
             return
-        kind = self._kinds[opened[0]]
-        kind.duration.add(now_s() - opened[1])
+        kind_name, received_s = opened
+        kind = self._kinds[kind_name]
+        kind.duration.add(now_s() - received_s)
         redirected = reply.outcome == Outcome.REFUSED and reply.leader not in (None, self._me)
         kind.outcomes[_REDIRECTED if redirected else reply.outcome] += 1
 
     def view(self) -> dict[str, Any]:
         """Return the fields of `Counters` for clients."""
-        failed = [self._kinds[kind].outcomes for kind in PROPOSING]
+        proposal_outcomes = [self._kinds[kind].outcomes for kind in PROPOSING]
         return {
             "requests": {kind: counts.view() for kind, counts in self._kinds.items() if counts.received},
             "from_clients": self.from_clients.view(),
             "to_clients": self.to_clients.view(),
             "proposals_waiting": sum(kind in PROPOSING for kind, _ in self._open.values()),
-            "proposals_failed": sum(outcomes[Outcome.REFUSED] + outcomes[Outcome.UNKNOWN] for outcomes in failed),
+            "proposals_failed": sum(
+                outcomes[Outcome.REFUSED] + outcomes[Outcome.UNKNOWN] for outcomes in proposal_outcomes
+            ),
         }
 
 
@@ -229,6 +233,8 @@ class LeaderChanges:
         """Count a change of leader or term; `heard_s` is when the last heartbeat of a leader arrived here."""
         now = now_s()
         if self._last is not None and self._gone_s is None and (leader, term) != self._last:
+            # The last leader is gone. It was last known to lead at its last heartbeat, or until now if it was this
+            # node.
             heard_s = now if self._last[0] == self._me else max(heard_s, self._known_s)
             self._gone_s = heard_s if now - heard_s > self._silence_s else now
         if leader is None:
@@ -243,7 +249,7 @@ class LeaderChanges:
 
 
 class NodeCounters:
-    """All counters of one node. See `LeaderChanges` for `silence_s`."""
+    """All counters of one node. A leader that is silent for `silence_s` counts as gone since its last heartbeat."""
 
     def __init__(self, me: NodeId, silence_s: float = 1.0) -> None:
         self.clients = ClientRequests(me)

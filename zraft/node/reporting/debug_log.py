@@ -2,6 +2,8 @@
 
 Only at that level, the interfaces to the network, the disk, the guard and the state machines are wrapped in classes
 that log. So at other levels this costs nothing, not even a check of the level.
+
+Each wrapper has all methods of its interface. Those that are of no interest for the log only pass their call on.
 """
 
 import platform
@@ -40,20 +42,21 @@ def log_startup(config: Config, node_id: NodeId, storage: Storage) -> None:
     logger.debug(
         "zraft {} on Python {}, {}; {}", __version__, platform.python_version(), libraries, platform.platform()
     )
+    # The settings that do not come from the file, each with the flag or variable that has set it.
     origins = ", ".join(f"{key} by {origin}" for key, origin in sorted(config.origins.items()))
     logger.debug("configuration {}{}", config.path, f"; {origins}" if origins else "")
-    found = storage.recovered
-    last = describe.entry_id(found.entries[-1].id) if found.entries else "none"
+    recovered = storage.recovered
+    last_entry = describe.entry_id(recovered.entries[-1].id) if recovered.entries else "none"
     logger.debug(
         "data directory {}, disk_id {}: term {}, voted for {}, {} entries, last {};"
         " {} bytes of an incomplete write trimmed",
         config.data_directory(node_id),
         storage.disk_id,
-        found.hard_state.term,
-        found.hard_state.voted_for,
-        len(found.entries),
-        last,
-        found.trimmed_bytes,
+        recovered.hard_state.term,
+        recovered.hard_state.voted_for,
+        len(recovered.entries),
+        last_entry,
+        recovered.trimmed_bytes,
     )
 
 
@@ -73,28 +76,33 @@ class LoggedNetwork:
         """Whether the last message to each peer was sent."""
 
     def send(self, target: NodeId, message: PeerMessage) -> bool:
-        """Send `message`; see `Network`."""
+        """Send `message` to a peer; return whether it was sent."""
         sent = self._network.send(target, message)
+        # Log the first message to a peer, and each change between sent and dropped.
         if sent is not self._connected.get(target):
             self._connected[target] = sent
             logger.debug("connected to {}" if sent else "not connected to {}: messages are dropped", target)
         if isinstance(message, _ELECTION_MESSAGES):
+            # The text has the message's term only if that differs from the second argument. With -1 it always does.
             logger.debug("to {}: {}{}", target, describe.message(message, -1), "" if sent else " (dropped)")
         return sent
 
     def send_to(self, address: str, target: NodeId, message: PeerMessage) -> bool:
-        """Send `message`; see `Network`."""
+        """Send `message` to a process at `address` that claims to be `target`."""
         return self._network.send_to(address, target, message)
 
     def set_generation(self, generation: Generation, *, has_served: bool) -> None:
-        """Mark later messages with this generation; see `Network`."""
+        """Mark later messages with this generation of the cluster."""
         self._network.set_generation(generation, has_served=has_served)
 
     def reply(self, client: bytes, reply: Reply) -> None:
-        """Answer a client; see `Network`."""
+        """Answer a client, and log the reply unless it is a success or an ordinary refusal."""
         if reply.outcome not in (Outcome.DONE, Outcome.REFUSED):
-            number = client.partition(b" ")[0]  # See `callers`: the rest would help to impersonate the client.
+            # On an encrypted port, a client's name is the number of its connection, a space, its key and its routing
+            # id. Only the number is logged, since the rest would help to impersonate the client.
+            number = client.partition(b" ")[0]
             line = f"replied {Outcome(reply.outcome).name} to client {number.hex()}"
+            # The message may quote data. So the log file gets the first text, and the public gets the second.
             log_sinks.log("DEBUG", Confidential(f"{line}: {reply.message}", line))
         self._network.reply(client, reply)
 
@@ -117,19 +125,19 @@ class LoggedDisk:
         """Return the ids of durable writes."""
         durable = self._disk.completed()
         for id in durable:
-            began, write = self._pending.pop(id)
-            took = self._now_ms() - began
-            if took > SLOW_WRITE_MS:
+            began_ms, write = self._pending.pop(id)
+            took_ms = self._now_ms() - began_ms
+            if took_ms > SLOW_WRITE_MS:
                 size = sum(len(entry.data) for entry in write.entries)
-                logger.debug("slow write: {} entries, {:,} bytes, {:.0f} ms", len(write.entries), size, took)
+                logger.debug("slow write: {} entries, {:,} bytes, {:.0f} ms", len(write.entries), size, took_ms)
         return durable
 
     def save(self, draft: Draft, state: State) -> None:
         """Start a snapshot."""
-        began = self._now_ms()
+        began_ms = self._now_ms()
         self._disk.save(draft, state)
-        took = self._now_ms() - began
-        logger.debug("started snapshot up to {}: fork took {:.1f} ms", describe.entry_id(draft.last), took)
+        took_ms = self._now_ms() - began_ms
+        logger.debug("started snapshot up to {}: fork took {:.1f} ms", describe.entry_id(draft.last), took_ms)
 
     def receive(self, piece: InstallSnapshot) -> None:
         """Store a piece of the leader's snapshot."""
@@ -185,12 +193,12 @@ class LoggedMachines(Machines):
     """Logs when client sessions begin and end."""
 
     def applying(self, entry: Entry, *, batch: Batch | None = None) -> Work[Result]:
-        """Apply `entry`; see `Machines`."""
-        before = len(self.sessions)
+        """Apply `entry`, and log if that has opened or ended sessions."""
+        sessions_before = len(self.sessions)
         result = yield from super().applying(entry, batch=batch)
-        after = len(self.sessions)
+        sessions_after = len(self.sessions)
         if entry.kind == EntryKind.SESSION and result.value is not None:
-            logger.debug("session {} opened; {} open", result.value, after)
-        elif after < before:
-            logger.debug("{} sessions closed or expired; {} open", before - after, after)
+            logger.debug("session {} opened; {} open", result.value, sessions_after)
+        elif sessions_after < sessions_before:
+            logger.debug("{} sessions closed or expired; {} open", sessions_before - sessions_after, sessions_after)
         return result

@@ -87,6 +87,10 @@ class EventFile:
 
     `warn` is called in the thread: once when events cannot be recorded, and once when they can be again.
     `earlier_output` is also called there, when a client asks what the hooks printed before this process started.
+
+    The loop puts events and queries into a queue. The thread appends each event to its rings, and syncs once a second.
+    If a ring fails, the thread sets `failure`, counts the lost events, and keeps them as a *hole*. It retries the ring,
+    and once that works, it writes a `log` event in place of the hole.
     """
 
     def __init__(
@@ -105,6 +109,7 @@ class EventFile:
         """Events and queries for the thread; None ends it."""
         self._answers: deque[tuple[bytes, Reply]] = deque()
         """Replies for clients, from the thread."""
+        # Failures, and the events that they have cost.
         self._refused = 0
         """Events lost because the queue was full; counted by the loop."""
         self._unwritten = 0
@@ -226,11 +231,13 @@ class EventFile:
                 self._hole = self._hole._replace(last=for_ring[-1])
                 continue
             lines = [self._line(event) for event in for_ring]
+            # Leave out the events that cannot be encoded, or are too long.
             unwritten = [line for line in lines if 0 < len(line) < LINE_BYTES_MAX]
             self._unwritten += len(lines) - len(unwritten)
             try:
                 while unwritten:
-                    del unwritten[: ring.append(unwritten)]
+                    count_written = ring.append(unwritten)
+                    del unwritten[:count_written]
                     self._sync_at = self._sync_at or time.monotonic() + SYNC_EVERY_S
                     self._recovered()
             except (OSError, MemoryError) as error:
@@ -270,6 +277,7 @@ class EventFile:
                 self._failed(ring, error)
 
     def _read_output(self, request: PastEvents) -> Reply:
+        """Return the reply to a query for what the hooks have printed before this process started."""
         if not any(map(_may_have_output, self.hooks)):
             return Reply(request.id, Outcome.DONE, EarlierOutput(is_whole=True))  # No hook of the user has run.
         try:
@@ -332,6 +340,7 @@ def _current_differences(changes: list[Event]) -> list[Difference]:
     for event in reversed(changes):
         if (body := data_as(event, DifferenceEvent)) is not None:
             with suppress(msgspec.ValidationError):  # The event is of another version.
+                # `standing` lists the differences that lasted at that time.
                 return msgspec.convert(body.standing, list[Difference])
     return []
 
@@ -439,11 +448,13 @@ class Ring:
             return Lines([], cursor, False)
         self._opened()
         serial, offset = cursor
+        # The cursor is not in any present file. Go on with the next newer file, or else with the oldest.
         if serial not in self._serials or (serial == self._serials[-1] and offset > self._size):
             serial = next((each for each in self._serials if each > serial), self._serials[0])
             offset = 0
         data = self._read(serial, offset, bytes_max)
         end = data.rfind(b"\n") + 1
+        # The number of the next file, as a list that is empty for the newest file.
         following = [later for earlier, later in pairwise(self._serials) if earlier == serial]
         if following and len(data) < bytes_max:  # The end of that file. Anything after its last newline is incomplete.
             return Lines(data[:end].splitlines(), Cursor(following[0]), True)

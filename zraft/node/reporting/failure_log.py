@@ -43,6 +43,7 @@ class FailureLog:
         else:
             self._repeated[kind] = 0
             head = f"the state machine {machine} failed: "
+            # The public text has only the type and the place, since the text of an exception may quote data.
             public = head + with_place(*kind[1:])
             if machine in self._with_secrets:
                 log_sinks.log("ERROR", public, traceback_text(error, _without_text))

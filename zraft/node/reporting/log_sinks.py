@@ -3,6 +3,9 @@
 Every line has level, node, role and term, and UTC time unless it goes to the journal of systemd. No sink may stop
 or delay the node: see `zraft.log_writer`. In an encrypted cluster, the event stream gets only the public form of a
 line (`zraft.wire.confidential`).
+
+To *echo* is to write a specially encoded line to standard output, for the supervisor to show: the output of a hook, or
+a new leader. The supervisor asks for that with an environment variable. `_live` holds the state of all sinks.
 """
 
 import atexit
@@ -48,6 +51,7 @@ _CLOSE_S = 0.5
 Context = Callable[[], tuple[str | None, int]]
 """Returns the node's current role and term."""
 Render = Callable[["Record"], str]
+"""Turns a log record into its line."""
 Publish = Callable[[str, str], None]
 """Publishes a log record's level and message. Called in the thread that called `attach`; must not block."""
 
@@ -96,7 +100,7 @@ def configure(
     if sys.stdout is not None and not quiet and not is_file_stdout:
         writers.insert(0, (render_for_stdout, LogWriter(sys.stdout.fileno())))
         if form := os.environ.pop(echo.VARIABLE, ""):
-            _live.echo = writers[0][1]
+            _live.echo = writers[0][1]  # The writer for standard output.
             _live.echo_form = echo.Form.TYPED if form == echo.Form.TYPED else echo.Form.TEXT
     _live.writers += [writer for _, writer in writers]
     logger.remove()
@@ -112,7 +116,8 @@ def configure(
 @atexit.register
 def flush(within_s: float = _CLOSE_S) -> None:
     """Wait until the queued log lines are written, but at most `within_s` for each terminal or file."""
-    for writer in _live.writers if _live is not None else ():
+    writers = _live.writers if _live is not None else ()
+    for writer in writers:
         writer.flush(within_s)
 
 
@@ -311,7 +316,8 @@ def _sink(writers: list[tuple[Render, LogWriter]]) -> Callable[["Message"], None
 
     def take(message: "Message") -> None:
         lines: dict[Render, bytes] = {}
-        for render, writer in writers[-1:] if message.record["extra"].get("only_file") else writers:
+        chosen = writers[-1:] if message.record["extra"].get("only_file") else writers
+        for render, writer in chosen:
             if render not in lines:
                 lines[render] = render(message.record).encode("utf-8", "backslashreplace")
             writer.write(lines[render])

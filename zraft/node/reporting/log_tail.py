@@ -51,6 +51,7 @@ class LogTail:
         """Return the last lines, or raise OSError. The first call reads the disk, so it is not for the node's loop."""
         if self._found is None:
             data, is_whole = self._tail()
+            # What follows the last newline is incomplete. Lines that are not about hooks give None, and are left out.
             lines = list(self._output(filter(None, map(_parse_record, data.split(b"\n")[:-1]))))
             is_whole = is_whole and self._has_output and len(lines) <= RECENT_MAX
             self._found = EarlierOutput(lines[-RECENT_MAX:], is_whole)
@@ -62,11 +63,12 @@ class LogTail:
             return b"", False
         size = self._end.st_size
         rotated = Path(f"{named_files.followed(self._path)}.1")
-        if self._is_noted_file(rotated):
+        if self._is_noted_file(rotated):  # The log was rotated after the start.
             return _read_before(rotated, size, BYTES_MAX), False
         if not self._is_noted_file(self._path):
             return b"", False
         data = _read_before(self._path, size, BYTES_MAX)
+        # There is room left, so add the end of the previous file.
         if size <= BYTES_MAX and (older := _stat_if_regular(rotated)):
             data = _read_before(rotated, older.st_size, BYTES_MAX - size) + data
             size += older.st_size
@@ -79,6 +81,7 @@ class LogTail:
 
     def _output(self, records: Iterable[_Record]) -> Iterator[EarlierLine]:
         """Yield the lines that the user's own hooks have printed on this node."""
+        # The present run, such as "leader #3", if its hook comes with zraft. Its output is left out.
         bundled_run = ""
         for record in records:
             hook = re.fullmatch(_HOOK, record.message)

@@ -42,7 +42,7 @@ def check(config: Config) -> None:
         logger.warning(
             "the quota does not fit the memory: a full store needs {:,} MiB, and {} is {:,} MiB; lower"
             " limits.store_bytes_max or limits.history_bytes_max, or give the node more (zraft help limits)",
-            -(-needed // _MIB),
+            -(-needed // _MIB),  # Rounded up.
             limit.source,
             limit.bytes // _MIB,
         )

@@ -62,6 +62,10 @@ class SlowCalls:
 
     `has_peers` says whether there are other members. If not, a slow query costs no election. `record` is the
     descriptor of the call record, which is closed here.
+
+    The state machines call `begin` and `end` around each call. Meanwhile a watchdog thread looks at `_call`. It logs
+    where a long call is, and sends the main thread a signal if a query is overdue. The handler of that signal raises
+    `_Interrupted`, which `end` turns into an error for the client.
     """
 
     def __init__(
@@ -73,13 +77,17 @@ class SlowCalls:
         record: int | None = None,
     ) -> None:
         self._names = {name: name.encode() for name in config.machines}
+        """The names of the user's machines, encoded for the call record. Calls of other machines are not watched."""
         self._describers = {(name, COMMAND): describe for name, describe in describers.items()}
         self._describers |= {(name, QUERY): describers[name] for name in machines if is_adapter(machines[name])}
         self._size_describers = size_describers(machines)
         self._long_ms = config.election.timeout_lower_ms / 2
+        """From which duration a call counts as long."""
         self._query_ms_max = max(QUERY_MS_MIN, config.supervisor.hung_after_ms)
         self._record = call_record.mapped(record)
+        """The shared memory in which the supervisor sees that a call is running."""
         self._call: Call | None = None
+        """The call that is running; None between calls."""
         self._began_ms = self._ended_ms = 0.0
         """When the present call began, and when the last long one ended."""
         self._newest: dict[str, tuple[float, str]] = {}
@@ -108,6 +116,7 @@ class SlowCalls:
             until_ms = now + 2 * self._query_ms_max  # By then the interrupt has failed, and a restart does help.
         self._began_ms = now
         self._call = (machine, kind, data)
+        # The 0 is the offset in the record. The supervisor waits for this call until `until_ms`.
         call_record.write(self._record, 0, now, until_ms, self._ended_ms, name)
 
     def goes_on(self, command: bytes) -> bool:
@@ -128,6 +137,7 @@ class SlowCalls:
         is_long = now - self._began_ms >= self._long_ms
         if is_long:
             self._ended_ms = now
+        # Record that no call is running.
         call_record.write(self._record, 0, 0.0, 0.0, self._ended_ms, b"")
         if is_long:
             self._report(call, now - self._began_ms)
@@ -144,7 +154,8 @@ class SlowCalls:
 
     def _report(self, call: Call, took_ms: float) -> None:
         """Record a long call for the status, and log it unless a similar one was just logged."""
-        (machine, kind, data), now = call, self._ended_ms
+        machine, kind, data = call
+        now = self._ended_ms
         self.spent_ms += took_ms
         if kind == QUERY and self._has_peers():
             self._slow_queries.note(machine, data, took_ms, now)
@@ -198,6 +209,7 @@ class SlowCalls:
                 continue
             if began_ms != watched_began_ms:
                 watched_began_ms = began_ms
+                # A new call. Its first line is due after two looks, in milliseconds, and only once it counts as long.
                 due_ms = max(2_000 * LOOK_EVERY_S, self._long_ms)
             if (took_ms := boot_ms() - began_ms) >= due_ms:
                 due_ms = took_ms + min(took_ms, REMINDED_MS_MAX)
@@ -210,6 +222,7 @@ class SlowCalls:
 def _place_within_call(frame: FrameType | None) -> str:
     """Return the source location in the user's state machine, ignoring the Python script that has started the node."""
     frames = [] if frame is None else list(walk_stack(frame))
+    # The stack begins with the innermost frame. The frames before the first one of `Machines` are the user's call.
     zraft_frames = [
         at for at, (each, _) in enumerate(frames) if each.f_globals.get("__name__") == "zraft.machines.state"
     ]

@@ -26,6 +26,7 @@ class SyncTimes:
         now = self._now_ms()
         self._last = (now, now - self._began_at)
         self._began_at = inf
+        # This sync took at least as long as the slowest one, or the slowest one is too long ago.
         if self._last[1] >= self._slowest[1] or now > self._slowest[0] + REMEMBERED_MS:
             self._slowest = self._last
 
