@@ -29,6 +29,7 @@ class Connections:
         self.in_handshake: dict[Accepted, None] = {}
         """The open connections that have not completed their TLS handshake, the oldest first."""
         self._is_check_due = False
+        """Whether the next call of `_check_timeouts` is scheduled."""
 
     def admit(self, connection: "Accepted") -> bool:
         """Count a new connection; return False if there are too many.
@@ -132,6 +133,7 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
     def look(self, now: float) -> None:
         """Check the timeouts; `Connections` calls this every `CHECK_S`."""
         unsent = self._socket.get_write_buffer_size()
+        # An empty write buffer, or one whose size has changed, counts as progress of the client.
         if not unsent or unsent != self._unsent:
             self._unsent = unsent
             self._progress_at = now

@@ -74,19 +74,27 @@ class AccessControl:
         self._app = app
         self._settings = settings
         self._names = {name.lower().rstrip(".") for name in names}
-        self._origin = url and url.lower().removesuffix(_USUAL_PORTS[url.partition(":")[0]])
+        self._origin = url
+        """The gateway's URL in the form in which a browser sends it as ``Origin``."""
+        if url:
+            scheme = url.partition(":")[0]
+            self._origin = url.lower().removesuffix(_USUAL_PORTS[scheme])
         self._logins = logins or Logins.of(settings)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Carry out one request, or refuse it."""
+        """Carry out one request, or refuse it.
+
+        The checks run in this order: the request is not from another site (403), its user is known (401), and a user
+        who is confined to key prefixes may see the path (403). Routes then find the user in the request's state.
+        """
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
         headers = Headers(scope=scope)
         path = path_of(scope)
-        refusal = self._why_cross_site(scope["method"], path, headers)
-        if refusal:
-            await self._refusal(scope, 403, refusal)(scope, receive, send)
+        cross_site_reason = self._why_cross_site(scope["method"], path, headers)
+        if cross_site_reason:
+            await self._refusal(scope, 403, cross_site_reason)(scope, receive, send)
             return
         try:
             user = await self._user(headers, scope["state"].get("certificate"))
@@ -115,20 +123,23 @@ class AccessControl:
         variables = self._settings.variables
         if path.startswith(f"{variables.root_path}/"):  # The router drops it too, if no proxy has done so.
             path = path.removeprefix(variables.root_path)
-        others = (f"{variables.prefix}/v1/raft", *documentation.paths(variables))
-        return path.startswith((*ETCD_PREFIXES, "/kv/")) or path.removesuffix("/") in (*_WITHOUT_DATA, *others)
+        other_allowed_paths = (f"{variables.prefix}/v1/raft", *documentation.paths(variables))
+        return path.startswith((*ETCD_PREFIXES, "/kv/")) or path.removesuffix("/") in (
+            *_WITHOUT_DATA,
+            *other_allowed_paths,
+        )
 
     def _refusal(self, scope: Scope, code: int, reason: str, headers: Mapping[str, str] | None = None) -> JSONResponse:
         """Return the answer to a refused request, in the error format of the API that it was sent to."""
-        is_enveloped = f"{path_of(scope)}/".startswith(f"{self._settings.variables.prefix}/v1/raft/")
-        body = raft.refusal(self._settings, code, reason) if is_enveloped else {"error": reason}
+        is_for_raft_api = f"{path_of(scope)}/".startswith(f"{self._settings.variables.prefix}/v1/raft/")
+        body = raft.refusal(self._settings, code, reason) if is_for_raft_api else {"error": reason}
         return JSONResponse(body, code, headers)
 
     def _why_cross_site(self, method: str, path: str, headers: Headers) -> str:
         """Return the reason to refuse a request that a page of another site may have sent; empty for any other."""
         host = headers.get("host", "")
         origin = headers.get("origin")
-        # A browser would send an origin with a POST.
+        # A browser always sends an origin with a POST, so this one is from a program, which may use any host name.
         is_of_etcd_client = origin is None and method == "POST" and path.startswith(ETCD_PREFIXES)
         if path not in OPEN_PATHS and not is_of_etcd_client and not self._is_own_host(_without_port(host)):
             return f"{host!r} is no name of this gateway; name it with --advertise"
@@ -157,9 +168,10 @@ class AccessControl:
 
     async def _user(self, headers: Headers, certificate: Any) -> User:
         """Return the user of a token, a certificate or a password. Unlike ``Basic ...``, a token has no blank."""
-        kind, blank, encoded = headers.get("authorization", "").partition(" ")
-        user = self._logins.user_of(certificate, token="" if blank else kind)
-        if user is not NOBODY or kind.lower() != "basic":
+        first_word, blank, encoded = headers.get("authorization", "").partition(" ")
+        token = "" if blank else first_word
+        user = self._logins.user_of(certificate, token=token)
+        if user is not NOBODY or first_word.lower() != "basic":
             return user
         try:
             name, _, password = base64.b64decode(encoded, validate=True).decode().partition(":")

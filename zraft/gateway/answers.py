@@ -29,21 +29,27 @@ class Budgeted:
         start: Message | None = None  # Held back until the first part of the body, which may be refused.
 
         async def give(message: Message) -> None:
+            """Replace `send` for the application: refuse a body that does not fit, and slice a long one."""
             nonlocal start
             if message["type"] == "http.response.start":
                 start = message
                 return
             body = message.get("body", b"")
-            head = start
+            held_start = start
             start = None
-            is_whole = head is not None and not message.get("more_body", False)
-            if is_whole and len(body) > UNCOUNTED_BYTES and (refusal := _refusal(scope, room, len(body))) is not None:
+            is_whole_body = held_start is not None and not message.get("more_body", False)
+            if (
+                is_whole_body
+                and len(body) > UNCOUNTED_BYTES
+                and (refusal := _refusal(scope, room, len(body))) is not None
+            ):
                 await refusal(scope, receive, send)
                 return
-            if head is not None:
-                await send(head)
-            if is_whole and len(body) > SLICE_BYTES:
+            if held_start is not None:
+                await send(held_start)
+            if is_whole_body and len(body) > SLICE_BYTES:
                 await send_sliced(send, body)
+                # The body is sent, so only an empty message is left to end the answer.
                 message = {"type": "http.response.body"}
             await send(message)
 

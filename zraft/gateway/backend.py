@@ -1,6 +1,8 @@
 """Gives the gateway's coroutines access to the cluster.
 
 Commands and reads go through one `Client`, which finds the leader. All other blocking calls run in a small thread pool.
+
+A gateway *speaks for* one node, or for whichever node leads: its status, probes and metrics are about that node.
 """
 
 import asyncio
@@ -48,11 +50,13 @@ class Backend:
         self.store = AsyncClient(config, timeout_s=timeout_s)
         """For keys, leases and locks."""
         self._connections = Kept()
+        """The connections to nodes that the threads of the pool keep open between calls."""
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="question", initializer=self._connections.use)
         self._unfinished_calls = 0
         """How many calls of `run` are not finished."""
         self._statuses = Shared(self._ask_all, FRESH_S)
         self._own = Shared(self._ask_own, FRESH_S)
+        """Caches the status of `node`, as `_statuses` caches those of all nodes."""
         self._shared: dict[str, Shared[Any]] = {}
         """The caches of `share`, by name."""
 
@@ -101,12 +105,12 @@ class Backend:
 
     async def _ask_all(self) -> Statuses:
         """Ask all nodes for their status, and update `config` to the current members."""
-        latest, answers = await self.run(ask_all, self.config)
+        latest_config, answers = await self.run(ask_all, self.config)
         leader = leading({name: status for name, status in answers.items() if status is not None})
         if leader is not None and leader.members and not split_brain(answers):  # Leave out removed nodes.
             answers = {name: status for name, status in answers.items() if name in leader.members}
-        nodes = tuple(node for node in latest.nodes if node.id in answers or node.id == self.node)
-        self.config = msgspec.structs.replace(latest, nodes=nodes)
+        nodes = tuple(node for node in latest_config.nodes if node.id in answers or node.id == self.node)
+        self.config = msgspec.structs.replace(latest_config, nodes=nodes)
         return answers
 
     async def own_status(self, *, is_fresh: bool = False) -> Status:

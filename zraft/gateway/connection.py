@@ -29,7 +29,11 @@ _ANSWERS = {
 
 
 class Connection(HttpToolsProtocol):
-    """Refuses headers that are too large or too slow."""
+    """Refuses headers that are too large or too slow.
+
+    The base class provides `parser`, which calls the ``on_*`` methods, and `cycle`, which is the current request
+    with its answer. `cycle` is None before the first request.
+    """
 
     def __init__(self, *arguments: Any, http2: Http2Server | None = None, **named: Any) -> None:
         super().__init__(*arguments, **named)
@@ -97,11 +101,13 @@ class Connection(HttpToolsProtocol):
                 self.parser.feed_data(data)
                 data = b""
             except httptools.HttpParserUpgrade as stop:
-                method, version = self.parser.get_method(), self.parser.get_http_version().encode()
+                method = self.parser.get_method()
+                version = self.parser.get_http_version().encode()
                 if method == b"CONNECT":  # The parser stops at CONNECT even without an offer.
                     self._refuse(400, _INVALID)
-                lines = [b"%b: %b\r\n" % header for header in self.headers if header[0] != b"upgrade"]
-                data = b"%b %b HTTP/%b\r\n%b\r\n%b" % (method, self.url, version, b"".join(lines), data[stop.args[0] :])
+                lines = [b"%b: %b\r\n" % (name, value) for name, value in self.headers if name != b"upgrade"]
+                parsed_bytes = stop.args[0]
+                data = b"%b %b HTTP/%b\r\n%b\r\n%b" % (method, self.url, version, b"".join(lines), data[parsed_bytes:])
                 self.parser = httptools.HttpRequestParser(self)
             except httptools.HttpParserError:
                 self._refuse(400, _INVALID)

@@ -28,7 +28,9 @@ class Credentials:
     def __init__(self, settings: Settings, config: Config) -> None:
         self._files: list[_Files] = []
         self.tls: Tls | None = None
-        if tls_paths := [each for each in (settings.certificate, settings.key, settings.client_ca) if each is not None]:
+        tls_paths = [each for each in (settings.certificate, settings.key, settings.client_ca) if each is not None]
+        if tls_paths:
+            # Each `_Files` is created before its files are first read, so that it misses no change.
             self._files.append(_Files("certificates", tls_paths, lambda: tls.load_again()))  # noqa: PLW0108 - set next
             tls = self.tls = Tls(settings)
         if (users := settings.users) is not None:
@@ -73,7 +75,9 @@ class _Files:
         """Reload the files if they have changed since they were read, but not since the previous check."""
         before = self._last_state
         self._last_state = [*map(_state, self._paths)]
-        if self._state_when_read != self._last_state == before and not self._has_special_file:
+        has_changed = self._state_when_read != self._last_state
+        has_settled = self._last_state == before
+        if has_changed and has_settled and not self._has_special_file:
             self.read()
 
     def read(self) -> None:

@@ -37,7 +37,7 @@ class Limits:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
-        whole: Message | HTTPException | None
+        whole: Message | HTTPException | None  # What the application receives first: the body, or the error.
         is_stranger = scope["state"].get("user") is NOBODY
         try:
             async with asyncio.timeout(BODY_S):
@@ -51,11 +51,11 @@ class Limits:
 
         async def take() -> Message:
             nonlocal whole
-            first = whole
+            taken = whole
             whole = None
-            if isinstance(first, HTTPException):
-                raise first  # Raised inside the application, which answers it like its other errors.
-            return await receive() if first is None else first  # Later calls wait for the end of the connection.
+            if isinstance(taken, HTTPException):
+                raise taken  # Raised inside the application, which answers it like its other errors.
+            return await receive() if taken is None else taken  # Later calls wait for the end of the connection.
 
         is_untyped = dict(scope["headers"]).get(b"content-type", _CURL_DEFAULT_TYPE).startswith(_CURL_DEFAULT_TYPE)
         if is_untyped and isinstance(whole, dict) and whole.get("body", b"").lstrip().startswith(b"{"):
@@ -96,12 +96,14 @@ class Lingering:
         has_more = True
 
         async def take() -> Message:
+            """Replace `receive`, and note whether the request's body goes on."""
             nonlocal has_more
             message = await receive()
             has_more = message.get("more_body", False)
             return message
 
         async def give(message: Message) -> None:
+            """Replace `send`, and delay the end of the answer until the request's body has ended."""
             if has_more and message["type"] == "http.response.body" and not message.get("more_body", False):
                 await send({**message, "more_body": True})
                 with suppress(TimeoutError):  # `Connection` then ends it.

@@ -45,6 +45,7 @@ class Logins:
         if settings.users is None:
             return cls({})
         keyring = None if config is None else keyring_of(config)
+        # The cluster's id and the gateway's secret key. Each is the word "None" if there is none.
         secret = f"{config and config.cluster_id} {keyring and keyring.own.secret}"
         return cls(read_users(settings.users), secret.encode())
 
@@ -68,7 +69,8 @@ class Logins:
         """Return the user of a token if there is one, or else of a certificate as the `ssl` module gives it."""
         if not self._users:
             return ANYBODY  # Loopback, client certificates, or --insecure: see `access.check_protection`.
-        return (self._owner(token) if token else self._users.get(common_name(certificate))) or NOBODY
+        user = self._owner(token) if token else self._users.get(common_name(certificate))
+        return user or NOBODY
 
     async def log_in(self, name: str, password: str) -> str | None:
         """Return a token; None if name or password are wrong. Raises like `Passwords.user_of`."""
@@ -93,7 +95,8 @@ class Logins:
         if name not in self._users or not token.isascii() or not hmac.compare_digest(token, self._token(name, made_at)):
             return None
         now = time.time()
-        if now > self._used.pop(token, made_at) + TOKEN_S:
+        last_used_at = self._used.pop(token, made_at)  # It is inserted again below, as the newest.
+        if now > last_used_at + TOKEN_S:
             return None
         if len(self._used) >= _USED_MAX:
             del self._used[next(iter(self._used))]

@@ -5,6 +5,13 @@ Each means for zraft what it means there. Names of etcd without a counterpart in
 All other names begin with ``zraft_``.
 
 A node that does not answer has ``zraft_up`` 0. A node of an older version has only the metrics that its status gives.
+
+Terms that the metrics use:
+
+* The *script lease* is the right to run the job. The status has it under the released name ``office``.
+* A node *stays out* if it takes no part in its cluster, because the cluster was recovered and went on without it.
+* A *difference* is a state machine whose copies have diverged between nodes.
+* A *turn* is one round of a node's event loop.
 """
 
 import asyncio
@@ -63,7 +70,7 @@ class Reading(NamedTuple):
     voters: VoterCount | None = None
     """Which voters of the cluster are up; None if they cannot be asked."""
     certificates: Mapping[str, float] | None = None
-    """As `Tls.ends`; None without TLS."""
+    """When each certificate expires, in seconds since 1970, by the name of its option; None without TLS."""
 
 
 Key = TypeVar("Key", bound=tuple[str, ...])
@@ -221,9 +228,10 @@ def _from_differences(differences: Sequence[Difference]) -> Iterator[Metric]:
     details = GaugeMetricFamily(
         "zraft_difference", "Nodes that have diverged, and between which entries it began.", labels=labels
     )
-    for values in {
+    distinct_labels = {
         (one.machine, " ".join(one.nodes), one.seen_in, f"{one.after}", f"{one.at}", one.cure) for one in differences
-    }:
+    }
+    for values in distinct_labels:
         details.add_metric(values, 1)
     yield details
 
@@ -236,7 +244,7 @@ def _from_status(status: Status) -> Iterator[Metric]:
     info = GaugeMetricFamily("zraft_info", "Name and versions of this node.", labels=["node", "version", "python"])
     info.add_metric([status.node, status.version, status.python], 1)
     yield info
-    lease = status.office
+    lease = status.office  # The script lease; None if no node has ever requested it.
     if lease is None:
         return
     yield GaugeMetricFamily("zraft_scripts_paused", "Whether changes of role start and end no scripts.", lease.paused)
@@ -321,6 +329,7 @@ def _method(kind: str) -> tuple[str, str, str]:
 
 
 def _scripts(counters: Counters) -> Iterator[Metric]:
+    """Yield how many runs of hooks have started, and how they have ended."""
     started = {(event,): outcomes.get("started", 0) for event, outcomes in counters.scripts.items()}
     yield _counter("zraft_script_starts", "Scripts started at this node.", ["event"], started)
     ended = {
@@ -333,6 +342,7 @@ def _scripts(counters: Counters) -> Iterator[Metric]:
 
 
 def _counter(name: str, text: str, labels: list[str], values: Mapping[Key, float]) -> Metric:
+    """Return a counter with a sample for each item of `values`, whose key has the values of the `labels`."""
     family = CounterMetricFamily(name, text, labels=labels)
     for key, value in values.items():
         family.add_metric(key, value)
@@ -369,6 +379,7 @@ async def _read_all(backend: Backend) -> Statuses | None:
 
 
 async def _read_own(backend: Backend) -> Reading:
+    """Return a reading with only the node's own status and counters."""
     try:
         status = await backend.own_status()
         replies = await backend.run(

@@ -79,7 +79,7 @@ class Health:
             answers = [status for status in (await self._backend.statuses()).values() if status is not None]
         except (Unavailable, AccessDenied) as error:
             return str(error)
-        return min(map(trouble, answers), default="no node answers")  # An empty text is the smallest.
+        return min(map(trouble, answers), default="no node answers")  # Empty if any node works: that text sorts first.
 
     async def _ask_read(self) -> str:
         """Read at the node that was used last. If that fails, find the node to use by its status, and read there.
@@ -87,8 +87,10 @@ class Health:
         The status is not asked first, because that takes half a second while any node is down.
         """
         try:
-            if self._reader is not None and not await self._read_at(self._reader, TIMEOUT_S):
-                return ""
+            if self._reader is not None:
+                failure = await self._read_at(self._reader, TIMEOUT_S)
+                if not failure:
+                    return ""
             self._reader = (await self._backend.own_status()).node
             return await self._read_at(self._reader, self._timeout_s)
         except (Unavailable, AccessDenied) as error:
@@ -102,7 +104,9 @@ class Health:
         reply = (await self._backend.run(ask_nodes, config, EMPTY_READ, nodes=[node], timeout_s=timeout_s))[node]
         if reply is None:
             return f"{node} does not answer"
-        return await self._ask_writes(reply.leader) if reply.outcome == Outcome.DONE else f"{node}: {reply.message}"
+        if reply.outcome == Outcome.DONE:
+            return await self._ask_writes(reply.leader)
+        return f"{node}: {reply.message}"
 
     async def _ask_writes(self, leader: NodeId | None) -> str:
         """Return why the leader can commit nothing, if it reports that.
@@ -110,8 +114,9 @@ class Health:
         A read does not show this, because voters whose logs are stuck still confirm reads.
         """
         config = self._backend.config
-        known = [each.id for each in config.nodes if each.id == leader]
-        answers = await self._backend.run(ask_statuses, config, known) if known else {}
+        # A list with the leader, or an empty one if the configuration does not have it.
+        known_leader = [each.id for each in config.nodes if each.id == leader]
+        answers = await self._backend.run(ask_statuses, config, known_leader) if known_leader else {}
         return "".join(why_not_ready(status) for status in answers.values() if status is not None)
 
 

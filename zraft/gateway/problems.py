@@ -122,5 +122,6 @@ def _late(request: Request, limit_s: float) -> Problem:
 def _invalid(error: RequestValidationError) -> Problem:
     """Describe the mistakes without the values that were sent, which can be long."""
     errors = [{"loc": list(each["loc"]), "msg": each["msg"], "type": each["type"]} for each in error.errors()]
+    # A location such as ["body", "a", "b"] is shown as "a.b", and ["body"] alone as "body".
     reasons = [f"{'.'.join(map(str, each['loc'][1:])) or each['loc'][0]}: {each['msg']}" for each in errors]
     return Problem(422, "; ".join(reasons), errors)

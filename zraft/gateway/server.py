@@ -82,6 +82,7 @@ class _Server(uvicorn.Server):
         self._ready()
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        """Shut down in three steps: end the streams now, then the calls in flight, and last the slow clients."""
         self._end_pages()
         self._api.end_streams()
         self._http2.go_away()
@@ -164,6 +165,7 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None], listen
     names = own_names(config, settings)
     advertised = own_url(config, settings)
     options = uvicorn.Config(
+        # A request passes these layers from left to right, and then reaches etcd's API or the routes of `app`.
         Lingering(AccessControl(Limits(Budgeted(EtcdJson(app, api), budget)), settings, names, advertised, logins)),
         loop="uvloop",
         http=functools.partial(_accept, connections, http2, credentials.tls),  # type: ignore[arg-type]
@@ -213,8 +215,8 @@ def listen(settings: Settings) -> socket.socket:
     try:
         return ports.listen(settings.host, settings.port)
     except OSError as error:
-        holder = ports.describe_holder(settings.host, settings.port) if error.errno == errno.EADDRINUSE else ""
-        why = f"{error.strerror or error}{holder and f'; {holder}'}"
+        port_user = ports.describe_holder(settings.host, settings.port) if error.errno == errno.EADDRINUSE else ""
+        why = f"{error.strerror or error}{port_user and f'; {port_user}'}"
         raise ConfigError(f"--listen {_name(settings.host, settings.port)}: {why}") from error
 
 

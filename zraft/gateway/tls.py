@@ -63,13 +63,17 @@ class Tls:
         for option, end in ends.items():
             if end <= time.time() < self.ends.get(option, inf):  # An expired certificate must not replace a valid one.
                 raise ConfigError(self._about_end(option, end))
-        self.context, self.ends, self._warned_at = context, ends, -inf
+        self.context = context
+        self.ends = ends
+        self._warned_at = -inf
 
     def warn_of_ends(self) -> None:
         """Log the certificates that expire soon, once a day, and again when one has expired."""
         now = time.time()
         near = {option: end for option, end in self.ends.items() if end < now + NEAR_S}
-        if near and (now >= self._warned_at + REMIND_S or any(self._warned_at < end <= now for end in near.values())):
+        is_reminder_due = now >= self._warned_at + REMIND_S
+        has_just_expired = any(self._warned_at < end <= now for end in near.values())
+        if near and (is_reminder_due or has_just_expired):
             self._warned_at = now
             for option, end in near.items():
                 logger.warning("{}; renew it, and the gateway reloads it", self._about_end(option, end))
@@ -138,13 +142,13 @@ def _shown_by(context: ssl.SSLContext) -> bytes:
     """Return the certificate that clients get, by a handshake in memory. The `ssl` module offers no other way."""
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
-    there = ssl.MemoryBIO()
-    back = ssl.MemoryBIO()
-    client = trusting.wrap_bio(back, there)
-    server = context.wrap_bio(there, back, server_side=True)
-    for end in (client, server) * 3:
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
+    client = trusting.wrap_bio(to_client, to_server)
+    server = context.wrap_bio(to_server, to_client, server_side=True)
+    for side in (client, server) * 3:  # They take turns; three rounds complete the handshake.
         with suppress(ssl.SSLWantReadError):
-            end.do_handshake()
+            side.do_handshake()
     certificate = client.getpeercert(binary_form=True)
     assert certificate is not None, "a server always shows one"
     return certificate
@@ -152,11 +156,13 @@ def _shown_by(context: ssl.SSLContext) -> bytes:
 
 def _end_of(certificate: bytes) -> float:
     """Return ``notAfter`` of a certificate in DER that OpenSSL has accepted (RFC 5280, section 4.1)."""
-    content = _items(certificate)[0][1]
-    to_be_signed = _items(content)[0][1]
+    _, content = _items(certificate)[0]
+    _, to_be_signed = _items(content)[0]
     fields = _items(to_be_signed)
-    _, validity = fields[_BEFORE_VALIDITY + (fields[0][0] == _EXPLICIT_VERSION)]
-    tag, text = _items(validity)[1]
+    first_tag, _ = fields[0]
+    version_fields = 1 if first_tag == _EXPLICIT_VERSION else 0
+    _, validity = fields[version_fields + _BEFORE_VALIDITY]
+    tag, text = _items(validity)[1]  # The validity consists of notBefore and notAfter.
     if tag != _UTC_TIME:
         century = b""
     else:

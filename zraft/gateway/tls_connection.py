@@ -32,7 +32,9 @@ class TlsConnection(Accepted):
         self._session: ssl.SSLObject | None = None
         """Made with the first bytes, so that a silent connection costs next to nothing."""
         self._is_open = False
+        """Whether the handshake is complete."""
         self._has_failed = False
+        """Whether the handshake has failed. The socket then stays open, so that the client can read the alert."""
 
     def _begin(self) -> None:
         self._connections.in_handshake[self] = None
@@ -44,6 +46,7 @@ class TlsConnection(Accepted):
         """Go on with the handshake, and pass on what can be decrypted."""
         if self._has_failed or self.is_closing():
             return
+        # The last argument selects the server's side of the handshake.
         session = self._session = self._session or self._tls.context.wrap_bio(self._incoming, self._outgoing, True)
         plain: list[bytes] = []
         has_ended = False
@@ -75,6 +78,7 @@ class TlsConnection(Accepted):
         return False
 
     def _fail(self, error: ssl.SSLError) -> None:
+        """Send the alert for a TLS error, and end the connection."""
         self._flush()
         if self._is_open:
             self._socket.close()
@@ -89,6 +93,7 @@ class TlsConnection(Accepted):
 
     @property
     def _peer(self) -> str:
+        """The client's address, for the log."""
         return str((self._socket.get_extra_info("peername") or ("a client",))[0])
 
     def eof_received(self) -> None:
@@ -117,6 +122,7 @@ class TlsConnection(Accepted):
         rest = memoryview(data)
         encrypted = []
         while rest and not self.is_closing():
+            # `write` returns how many bytes it has taken.
             rest = rest[self._session.write(rest[:_SLICE_BYTES]) :]
             encrypted.append(self._outgoing.read())
         super().write(b"".join(encrypted))

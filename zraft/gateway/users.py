@@ -117,9 +117,9 @@ def _about_prefixes(user: User, words: list[str]) -> str:
         return ""
     if user.right is Right.ADMINISTER:
         return "a user with prefixes has the right read or write; administer reaches all keys"
-    if odd := [word for word in words if word[0] in "#'\"" or word[-1] in ",*" or _is_hash(word)]:
+    if suspect_words := [word for word in words if word[0] in "#'\"" or word[-1] in ",*" or _is_hash(word)]:
         return (
-            f"{odd[0][:40]} is no plain prefix; separate prefixes by blanks, without quotes, commas,"
+            f"{suspect_words[0][:40]} is no plain prefix; separate prefixes by blanks, without quotes, commas,"
             " stars or a comment, and write such a character in a prefix as \\xNN"
         )
     if len(words) > commands.USER_PREFIXES_MAX or max(map(len, user.prefixes)) > PREFIX_BYTES_MAX:
@@ -156,16 +156,17 @@ class Passwords:
             Too many other passwords wait for their check. One that was right before never waits.
         """
         user = self.users.get(name)
-        seen = hmac.digest(self._key, f"{user and user.hash} {name}\0{password}".encode(), "sha256")
-        if user is not None and seen in self._known:
+        # The user's stored hash is part of it, so that a new password in the file invalidates the cache.
+        login_hash = hmac.digest(self._key, f"{user and user.hash} {name}\0{password}".encode(), "sha256")
+        if user is not None and login_hash in self._known:
             return user
-        if seen not in self._checks:
+        if login_hash not in self._checks:
             if len(self._checks) >= CHECKS_MAX:
                 raise Unavailable(f"{CHECKS_MAX} passwords wait for their check already; try again")
-            self._checks[seen] = asyncio.create_task(self._check(user, password, seen))
-        found = await asyncio.shield(self._checks[seen])
+            self._checks[login_hash] = asyncio.create_task(self._check(user, password, login_hash))
+        verified = await asyncio.shield(self._checks[login_hash])
         present = self.users.get(name, NOBODY)  # The file may have changed meanwhile.
-        return present if found.hash == present.hash else NOBODY
+        return present if verified.hash == present.hash else NOBODY
 
     async def _check(self, user: User | None, password: str, seen: bytes) -> User:
         """Verify a password, and cache a success under `seen`. An unknown user is checked against a dummy hash."""

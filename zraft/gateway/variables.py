@@ -82,6 +82,7 @@ def read(environment: Mapping[str, str]) -> ApiVariables:
             mistakes.append(f"{name}: {error}, not {text!r}")
     if mistakes:
         raise ConfigError(*mistakes)
+    # `_address` has returned both the host and the port under the one field "host".
     host, port = given.pop("host", (None, None))
     variables = ApiVariables(**given, host=host, port=port)
     if variables.schema_path == variables.documentation_path:
@@ -96,7 +97,7 @@ def _path(text: str) -> str:
 
 
 def _prefix(text: str) -> str:
-    """Return a path without a slash at its end, so that others can be added."""
+    """Return a path without a slash at its end, so that others can be added. ``/`` alone becomes empty."""
     shortened = text.rstrip("/")
     return _path(shortened) if shortened or not text.startswith("/") else ""
 

@@ -16,7 +16,9 @@ from zraft.gateway.settings import Settings
 from zraft.gateway.tls import Tls
 
 REQUEST_S = 10.0
+"""How long a client may be silent."""
 _LOOK_S = 0.05
+"""How often the serving thread checks whether it should end."""
 _PAGE = """<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">\
 <meta http-equiv="refresh" content="2">
@@ -38,6 +40,7 @@ class WaitingRoom(ThreadingHTTPServer):
 
     def __init__(self, listener: socket.socket, settings: Settings) -> None:
         super().__init__(("", 0), _Handler, bind_and_activate=False)
+        # Serve the gateway's own socket, in place of the one that the base class has made.
         self.socket.close()
         self.socket = listener
         self.reason = _TO_STRANGERS

@@ -1,4 +1,7 @@
-"""etcd's alarms. zraft stores none: each lasts as long as its cause."""
+"""etcd's alarms. zraft stores none: each lasts as long as its cause.
+
+NOSPACE means that the store has reached its quota, and CORRUPT that a node's state has diverged from the others.
+"""
 
 from collections.abc import Collection
 
@@ -17,7 +20,8 @@ def alarms_in(member: Member, statuses: Collection[Status]) -> list[pb.AlarmMemb
     """Return the alarms that these statuses show. All share one store, so each member reports NOSPACE as its own."""
     differing = {node for each in statuses for difference in each.differences or () for node in difference.nodes}
     alarms = [pb.AlarmMember(memberID=member.id_of(node), alarm=pb.CORRUPT) for node in sorted(differing)]
-    if max(statuses, key=lambda each: each.last_applied).store_is_full:
+    most_advanced = max(statuses, key=lambda each: each.last_applied)
+    if most_advanced.store_is_full:
         alarms.append(pb.AlarmMember(memberID=member.id_of(member.node), alarm=pb.NOSPACE))
     return alarms
 

@@ -1,4 +1,12 @@
-"""What applies to every etcd call, over gRPC and as JSON: rights, limits, deadlines, and the conversion of errors."""
+"""What applies to every etcd call, over gRPC and as JSON: rights, limits, deadlines, and the conversion of errors.
+
+The calls in flight are counted in two groups. *Calls* get one answer as soon as the cluster has replied. *Streams*
+may last for ever: those with many answers, and those that wait for a lock or an election (`Kind.WAITING`).
+
+To end a call early, the gateway *interrupts* it: it cancels the call's task, and records the `Failure` that the
+client gets instead. That happens at shutdown, when the cluster has lost its leader, and when the call's user has
+changed.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -126,6 +134,7 @@ class Api:
         self._streams.interrupt(self._why_outdated)
 
     def _end_leaderless(self) -> None:
+        """Interrupt the streams that need a leader, except for the calls that wait for a lock or an election."""
         self._streams.interrupt(
             lambda call: no_leader() if call.needs_leader and call.method.kind is not Kind.WAITING else None
         )
@@ -147,6 +156,7 @@ async def _answer(call: Call, request: Message) -> type[Message]:
     """Build the answer of a call. If it does not fit into the budget, a read-only call waits and is repeated."""
     room = call.room
     method = call.method
+    # A call that may write is "final": it must not be repeated to build its answer again.
     room.is_final = method.right > Right.READ
     while True:
         try:
@@ -158,6 +168,7 @@ async def _answer(call: Call, request: Message) -> type[Message]:
         else:
             room.release(kept=size)
             return type(answer)
+        # Free the memory of the answer that did not fit, before waiting for room.
         answer = None  # type: ignore[assignment]
         call.parts.clear()
         if room.is_final:
@@ -203,8 +214,9 @@ class _InFlight:
 
     def failure_of(self, task: asyncio.Task[Any]) -> Failure | None:
         """Return why a task was interrupted; None if something else has cancelled it."""
-        failures = self._interrupted.get(task, ())
-        return failures[0] if 0 < len(failures) >= task.cancelling() else None
+        failures = self._interrupted.get(task, [])
+        is_only_interrupted = len(failures) > 0 and len(failures) >= task.cancelling()
+        return failures[0] if is_only_interrupted else None
 
     def remove(self, task: asyncio.Task[Any]) -> None:
         """Stop counting the call of a task, and withdraw the cancellations by `interrupt`."""

@@ -55,5 +55,6 @@ async def list_users(call: Call, request: pb.Empty) -> pb.AuthUserListResponse:
 @service.method("RoleList", "auth/role/list", pb.Empty, Right.ADMINISTER)
 async def list_roles(call: Call, request: pb.Empty) -> pb.AuthRoleListResponse:
     """List the rights that users can have, if there are users."""
+    # `Right.NONE` is 0, so it is left out.
     roles = [right.name.lower() for right in Right if right and call.common.logins.names]
     return pb.AuthRoleListResponse(header=call.member.header(await call.member.revision()), roles=roles)

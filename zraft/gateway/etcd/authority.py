@@ -37,7 +37,9 @@ class AuthorityFilter:
     def __init__(self, preface_bytes: int) -> None:
         self.is_needless = False
         self._is_rewriting = False
+        """Whether a request has been rewritten. From then on, all requests must be."""
         self._held = bytearray()
+        """The bytes that have arrived, and were not passed on yet."""
         self._passing = preface_bytes
         """How many of the next bytes belong to a frame that stays as it is."""
         self._decoder = hpack.Decoder(HEADERS_BYTES_MAX)
@@ -53,8 +55,10 @@ class AuthorityFilter:
                 size = min(self._passing, len(held))
                 passed += held[:size]
                 self._passing -= size
-            elif not (size := self._take_frame(passed)) and not self._passing:
-                break
+            else:
+                size = self._take_frame(passed)
+                if not size and not self._passing:  # The frame is incomplete, or the filter has switched itself off.
+                    break
             del held[:size]
         return bytes(passed + held if self.is_needless else passed)
 
@@ -65,28 +69,33 @@ class AuthorityFilter:
         """
         if len(self._held) < _FRAME.size:
             return 0
-        high, low, kind, flags, stream = _FRAME.unpack_from(self._held)
-        end: int = _FRAME.size + (high << 16 | low)
+        length_high, length_low, kind, flags, stream = _FRAME.unpack_from(self._held)
+        end: int = _FRAME.size + (length_high << 16 | length_low)
         if kind != _HEADERS:
             self._passing = end
             return 0
+        # Only plain headers in one frame can be rewritten: no padding, no priority, and no continuation.
         if flags & ~_END_STREAM != _END_HEADERS or end > _FRAME.size + _FRAME_BYTES_MAX:
             return self._give_up()
         return 0 if len(self._held) < end else self._rewrite(passed, end, flags, stream)
 
     def _rewrite(self, passed: bytearray, end: int, flags: int, stream: bytes) -> int:
+        """Append the held frame of headers to `passed`, with a valid authority; return the old frame's size.
+
+        If the first request is valid as it is, switch the filter off and return 0.
+        """
         try:
             headers = [*self._decoder.decode(bytes(self._held[_FRAME.size : end]), raw=True)]
         except hpack.HPACKError:
             return self._give_up()
-        valid = [
+        repaired = [
             (name, b"etcd" if name == b":authority" and not _VALID.fullmatch(value) else value)
             for name, value in headers
         ]
-        if valid == headers and not self._is_rewriting:
+        if repaired == headers and not self._is_rewriting:
             return self._give_up()
         # libnghttp2 now lacks the client's HPACK table, so all later requests must be encoded again too.
-        block = self._encoder.encode(valid, huffman=False)
+        block = self._encoder.encode(repaired, huffman=False)
         self._is_rewriting = True
         passed += _FRAME.pack(0, len(block), _HEADERS, flags, stream) + block
         return end

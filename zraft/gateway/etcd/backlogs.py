@@ -42,4 +42,5 @@ class StreamBacklog(Backlog):
         return super().remove(count, size)
 
     def _fullness(self) -> float:
+        """Return the used share of the stream's limit, which is the tight one while the total backlog is large."""
         return max(super()._fullness(), self._bytes / TIGHT_BYTES if self._all.bytes > BACKLOGS_BYTES_MAX else 0)

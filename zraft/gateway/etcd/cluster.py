@@ -17,7 +17,11 @@ service.lacks("MemberAdd", "cluster/member/add", "use zraft join, zraft cluster 
 
 @service.method("MemberList", "cluster/member/list", pb.MemberListRequest, Right.READ)
 async def list_members(call: Call, request: pb.MemberListRequest) -> pb.MemberListResponse:
-    """List the members, each with the URL of its gateway."""
+    """List the members, each with the URL of its gateway.
+
+    URLs that the caller cannot reach are left out. The member for which this gateway answers gets this gateway's
+    URL.
+    """
     member = call.member
     found = await members(member, is_linearizable=request.linearizable)
     lacks_urls = any(not each.clientURLs for each in found if each.name != member.node)
@@ -26,14 +30,14 @@ async def list_members(call: Call, request: pb.MemberListRequest) -> pb.MemberLi
         for each in found:
             if not each.clientURLs and (status := statuses.get(each.name)) is not None and status.http:
                 each.clientURLs.append(status.http)
-    own = f"{member.settings.scheme}://{call.reached_at}"
+    dialed_url = f"{member.settings.scheme}://{call.reached_at}"
     for each in found:
         urls = [url for url in each.clientURLs if _is_reachable(url, each, member, call.reached_at)]
-        if each.name == member.node and member.backend.node is None:
-            urls.insert(0, member.settings.advertise or own)
+        if each.name == member.node and member.backend.node is None:  # This gateway speaks for whichever node leads.
+            urls.insert(0, member.settings.advertise or dialed_url)
         elif each.name == member.node:
-            urls = [member.settings.advertise] if member.settings.advertise else urls or [own]
-        each.clientURLs[:] = dict.fromkeys(urls)
+            urls = [member.settings.advertise] if member.settings.advertise else urls or [dialed_url]
+        each.clientURLs[:] = dict.fromkeys(urls)  # Without duplicates.
     return pb.MemberListResponse(header=member.header(0), members=found)
 
 
@@ -44,9 +48,9 @@ def _is_reachable(url: str, listed: pb.Member, member: Member, reached_at: str) 
     """
     if not is_loopback(host_of(url)):
         return True
-    own = [host_of(node.peer) for node in member.backend.config.nodes if node.id == member.backend.node]
-    is_here = all(url_for_others(url, peer) or host_of(peer) in own for peer in listed.peerURLs)
-    return is_here and is_loopback(reached_at.rpartition(":")[0] or reached_at)
+    own_hosts = [host_of(node.peer) for node in member.backend.config.nodes if node.id == member.backend.node]
+    is_on_this_host = all(url_for_others(url, peer) or host_of(peer) in own_hosts for peer in listed.peerURLs)
+    return is_on_this_host and is_loopback(reached_at.rpartition(":")[0] or reached_at)
 
 
 def _declare_change(name: str, instead: str) -> None:
@@ -70,16 +74,16 @@ async def members(member: Member, *, is_linearizable: bool = False) -> list[pb.M
     Without a leader, return the configured nodes, unless `is_linearizable`.
     """
     backend = member.backend
-    known = None
+    membership = None
     if is_linearizable:
-        known = await backend.run(backend.client.members.list)
+        membership = await backend.run(backend.client.members.list)
     else:
         with suppress(TimeoutError, Unavailable):
             async with asyncio.timeout(LEADER_S):
-                known = await backend.share("members", lambda: backend.run(backend.client.members.list))
-    if known is None:
+                membership = await backend.share("members", lambda: backend.run(backend.client.members.list))
+    if membership is None:
         return [_member(member, node.id, node.peer, node.http) for node in backend.config.nodes]
-    member.meet(known.leader, known.term)
+    member.meet(membership.leader, membership.term)
     urls = {node.id: node.http for node in backend.config.nodes}
     return [
         _member(
@@ -89,7 +93,7 @@ async def members(member: Member, *, is_linearizable: bool = False) -> list[pb.M
             each.http or urls.get(each.node),
             is_learner=each.role == "learner",
         )
-        for each in known.members
+        for each in membership.members
     ]
 
 

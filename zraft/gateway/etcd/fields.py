@@ -16,6 +16,7 @@ _ENTRY_BYTES = 48
 
 def end_of(range_end: bytes) -> bytes | None:
     """Return the end of a range as the store has it: None for the key alone, and empty for no end."""
+    # In etcd, an empty `range_end` means the key alone, and a zero byte means all keys from the key on.
     return b"" if range_end == b"\0" else range_end or None
 
 

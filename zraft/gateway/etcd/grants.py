@@ -29,4 +29,5 @@ async def grant_lease(store: AsyncClient, user: User, seconds: int, number: int 
 
 def _new_number() -> int:
     """Return a new lease id. As in etcd the ids rise, so that the keys of a lock sort in the order of their leases."""
+    # The time in microseconds, followed by 11 random bits.
     return (time.time_ns() // 1_000) << 11 | secrets.randbits(11)

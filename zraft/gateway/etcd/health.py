@@ -32,8 +32,10 @@ async def watch(call: Call, request: pb.HealthCheckRequest, send: Send) -> None:
     """Say the same, now and after each change."""
     last_sent = None
     while True:
-        if (answer := await _answer(call, request.service)) != last_sent:
-            await send(last_sent := answer)
+        answer = await _answer(call, request.service)
+        if answer != last_sent:
+            last_sent = answer
+            await send(answer)
         await asyncio.sleep(LOOK_S)  # No node tells when it stops working.
 
 

@@ -107,7 +107,13 @@ class Http2Server:
 
 
 class _Connection(asyncio.Protocol):
-    """One HTTP/2 connection: passes bytes between its transport and ngh2, and owns its streams."""
+    """One HTTP/2 connection: passes bytes between its transport and ngh2, and owns its streams.
+
+    Incoming bytes go to ngh2 at once, and its events then create, feed and close the streams. Every outgoing
+    operation goes through `order`, which queues frames in ngh2 and schedules `_flush`. That writes one slice for
+    each turn of the event loop, until nothing is left or the transport pauses it. `look` checks the timeouts once a
+    second.
+    """
 
     def __init__(self, server: Http2Server, transport: Accepted) -> None:
         self.server = server
@@ -122,8 +128,11 @@ class _Connection(asyncio.Protocol):
         self._filter = AuthorityFilter(len(PREFACE))
         self._is_flush_due = False
         self._is_paused = False
+        """Whether the transport's buffer is full, so that nothing may be written."""
+        # For the timeouts: whether the client has sent its SETTINGS, and whether a ping is unanswered.
         self._has_settings = False
         self._has_pinged = False
+        # When the client last gave a sign of life, when it last had a stream, and when it connected.
         self._heard_at = self._busy_at = self._began_at = time.monotonic()
         limits = ngh2.Configuration(
             auto_window_update=False, max_inbound_header_list_size=HEADERS_BYTES_MAX, stream_reset_rate_limit=RESETS
@@ -155,6 +164,7 @@ class _Connection(asyncio.Protocol):
             if stream.is_open and (work := self.server.serve(stream, headers)) is not None:
                 stream.task = self.loop.create_task(work)
         self.flush_soon()
+        # Stop reading for one turn of the event loop, so that other connections are served too.
         if len(data) >= _SLICE_BYTES:
             self.transport.pause_reading()
             self.loop.call_soon(self.transport.resume_reading)
@@ -224,7 +234,8 @@ class _Connection(asyncio.Protocol):
         self._is_paused = True
 
     def resume_writing(self) -> None:
-        self._is_paused, self._heard_at = False, time.monotonic()
+        self._is_paused = False
+        self._heard_at = time.monotonic()  # The client has read, so it is alive.
         self.flush_soon()
 
     def look(self, now: float) -> None:
@@ -233,8 +244,8 @@ class _Connection(asyncio.Protocol):
             self._busy_at = now
         if self._is_paused:
             return
-        is_late = not self._has_settings and now >= self._began_at + GREETING_S
-        if is_late or now >= self._heard_at + QUIET_S + PING_S:
+        is_greeting_late = not self._has_settings and now >= self._began_at + GREETING_S
+        if is_greeting_late or now >= self._heard_at + QUIET_S + PING_S:
             self.abort()
         elif now >= self._busy_at + IDLE_S:
             self.go_away()
@@ -264,6 +275,13 @@ class Stream:
 
     Once it has closed, its task is cancelled and nothing is sent.
 
+    The connection puts the request's bytes into `arrived` with `add`. The task that serves the stream waits for them
+    with `fill`, and removes them with `consume`. The client may send more only as bytes are *acknowledged* (flow
+    control).
+
+    The task answers with `send`, and ends with `finish`. The stream is then *finished*, but stays open until ngh2
+    has sent all of the answer. `close` comes last, or at any time if the client resets the stream.
+
     Attributes
     ----------
     arrived : bytearray
@@ -279,6 +297,7 @@ class Stream:
         self._h2 = connection.h2
         self._number = number
         self._has_ended = has_ended
+        """Whether the client has sent all of its request."""
         self.reached_at = connection.reached_at
         self.certificate = connection.certificate
         self.task: asyncio.Task[None] | None = None
@@ -286,11 +305,16 @@ class Stream:
         self.arrived = bytearray()
         self.is_open = True
         self.has_answered = False
+        """Whether the headers of the answer have been queued."""
         self.may_be_repeated = False
         self._is_finished = False
+        """Whether `finish` has been called."""
         self._has_overflowed = False
+        """Whether the request is dropped, because all unread requests together exceed `ARRIVED_BYTES_MAX`."""
         self._unacknowledged = 0
+        """How many received bytes still count against the client's flow control window."""
         self._unsent = 0
+        """The value of `unsent` at the last check. It stays 0 for an answer of up to `UNCOUNTED_BYTES`."""
         self._progress_at = 0.0
         """When `_unsent` last changed."""
         self._more: asyncio.Future[None] | None = None
@@ -308,7 +332,8 @@ class Stream:
         self._unacknowledged += len(data)
         self._has_ended = has_ended
         server.arrived_bytes += len(data)
-        self._has_overflowed |= server.arrived_bytes > ARRIVED_BYTES_MAX and len(self.arrived) > UNCOUNTED_BYTES
+        if server.arrived_bytes > ARRIVED_BYTES_MAX and len(self.arrived) > UNCOUNTED_BYTES:
+            self._has_overflowed = True
         if self._has_overflowed or self._is_finished:
             self.consume(len(self.arrived))
         _wake(self._more)
@@ -385,7 +410,7 @@ class Stream:
             self.consume(len(self.arrived))
         if not self._unsent:
             self.room.release()
-        if not self._has_ended:
+        if not self._has_ended:  # The client is still sending; `check_sent` stops that once the answer is out.
             self._connection.watched.add(self)
         if self.has_answered:
             self._connection.order(self._h2.send_trailers, self._number, headers)
@@ -408,7 +433,8 @@ class Stream:
             return
         if not self._is_finished:
             self._connection.watched.discard(self)
-        elif is_all_out and not (self.has_answered and self._is_window_closed):  # It would hold trailers back.
+        # A closed flow control window may still hold the trailers back, and the reset would overtake them.
+        elif is_all_out and not (self.has_answered and self._is_window_closed):
             self._reset(ngh2.ErrorCode.NO_ERROR)
 
     @property
@@ -442,7 +468,7 @@ class Stream:
         if self.arrived:
             self.consume(len(self.arrived))
         self.room.release()
-        self.room.outlet = connection.transport  # Without a cycle, both are freed at once.
+        self.room.outlet = connection.transport  # Breaks the cycle of stream and room, so both are freed at once.
         task = self.task
         self.task = None
         if task is not None and task.cancel():

@@ -35,11 +35,12 @@ def pieces_of(message: Message) -> Iterator[str]:
 
 
 def pieces_of_parts(kind: type[Message], parts: list[bytes]) -> Iterator[str]:
-    """Yield the text of `Call.parts`, and empty that list.
+    """Yield the JSON text of an answer of type `kind` that is given in encoded `parts`, and empty that list.
 
-    Parts after the first have nothing but entries of a range.
+    The first part is the answer itself. Any further parts have nothing but entries of a range, which become its
+    ``kvs``.
     """
-    parts.reverse()
+    parts.reverse()  # So `pop` takes them in order, and frees each one once it is converted.
     head = kind.FromString(parts.pop())
     if not parts:
         yield from pieces_of(head)
@@ -54,6 +55,7 @@ def _field(message: Message, field: FieldDescriptor, value: Any) -> Iterator[str
     """Yield ``"name":value`` for one field of a message."""
     is_list = not isinstance(value, Message | bytes | str | int)
     if field.message_type is None and not is_list:
+        # Convert a message that has only this field, and strip its braces.
         yield text_of(type(message)(**{field.name: value}))[1:-1]
         return
     yield f'"{field.name}":' + ("[" if is_list else "")
@@ -63,6 +65,7 @@ def _field(message: Message, field: FieldDescriptor, value: Any) -> Iterator[str
         yield from _items(value)
     else:
         for at in range(0, len(value), _ITEMS):
+            # Convert a message that has only these items, and keep what is between the brackets.
             some = text_of(type(message)(**{field.name: value[at : at + _ITEMS]}))
             separator = "," if at else ""
             yield separator + some.partition("[")[2].removesuffix("]}")

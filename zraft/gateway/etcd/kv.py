@@ -51,7 +51,7 @@ _HEALTH = Range(b"health")
 FEW_OPERATIONS = 16
 """A transaction with more operations yields to the event loop after converting each result."""
 _NO_REVISION = (2, 1)
-"""An empty range of revisions."""
+"""Bounds for revisions, lowest and highest, that no revision is within."""
 
 
 @service.method("Range", "kv/range", pb.RangeRequest, Right.READ)
@@ -63,7 +63,7 @@ async def read(call: Call, request: pb.RangeRequest) -> pb.RangeResponse:
         found = await read_range(call, query, functools.partial(read_serializable, member))
     else:
         found = await read_range(call, query, member.read_at_own if query == _HEALTH else member.read)
-    if not call.parts:
+    if not call.parts:  # Otherwise `read_range` has encoded the entries already, and reserved memory for them.
         call.room.need(size_of(found.entries))
     answer = pb.RangeResponse(header=member.header(found.revision, found.term))
     await _fill_range(answer, found)
@@ -112,7 +112,7 @@ async def transact(call: Call, request: pb.TxnRequest) -> pb.TxnResponse:
     when, then, otherwise = whole = _nested(request)
     if _writes(whole):
         call.needs(Right.WRITE)
-        call.room.is_final = True
+        call.room.is_final = True  # It must not be repeated if there is no memory for its answer.
     result = await call.member.store.kv.transaction(when=when, then=then, otherwise=otherwise)
     call.room.need(sum(map(size_of, _entries_in(result))))
     answer = pb.TxnResponse(header=call.member.header(result.revision, result.term))
@@ -150,6 +150,7 @@ def _range(request: pb.RangeRequest) -> Range:
 
 
 def _bounds(lowest: int, highest: int) -> tuple[int, int]:
+    """Return the lowest and the highest revision to read, where 0 means no bound. A negative `highest` matches none."""
     return _NO_REVISION if highest < 0 else (max(0, lowest), highest)
 
 
@@ -168,7 +169,7 @@ def _delete(request: pb.DeleteRangeRequest) -> Delete:
 
 
 def _conditions(compare: pb.Compare) -> list[Compare]:
-    """Return the condition; none for one that always holds, since no field is negative."""
+    """Return a list with the condition, or an empty list if the condition always holds."""
     key = key_of(compare.key)
     end = end_of(compare.range_end)
     if compare.target not in _TARGETS or compare.result not in _RELATIONS:
@@ -177,6 +178,7 @@ def _conditions(compare: pb.Compare) -> list[Compare]:
     relation = _RELATIONS[compare.result]
     operand = getattr(compare, field)
     if isinstance(operand, int) and operand < 0:
+        # No field is negative. So ">" and "!=" always hold, and the others are replaced by one that never does.
         return [] if relation in (">", "!=") else [Compare(key, field, "<", 0)]
     return [Compare(key, field, relation, operand, end=end)]
 

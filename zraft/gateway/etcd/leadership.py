@@ -34,10 +34,15 @@ class Leadership:
         self._backend = backend
         self._on_loss = on_loss
         self._answers = Shared(self._ask_leader)
+        """The read that proves a leader. Concurrent checks share one."""
         self._for_calls = Shared(lambda: self._is_missing(CALL_TIMEOUTS))
+        """The whole check for new calls, which they share too."""
         self._answered_at = -inf
+        """When a leader last answered the read."""
         self._missing_since = inf
+        """Since when no leader is known; infinite while there is one."""
         self._streams = 0
+        """How many streams need a leader. `_watching` runs while there are any."""
         self._watching: asyncio.Task[None] | None = None
 
     async def is_missing(self) -> bool:
@@ -68,10 +73,12 @@ class Leadership:
         limit_s = timeouts * self._backend.config.election.timeout_upper_ms / 1_000
         answering = asyncio.create_task(self._answers.answer())
         try:
-            while not (await asyncio.wait([answering], timeout=ASK_S))[0]:
+            while True:
+                done, _ = await asyncio.wait([answering], timeout=ASK_S)
+                if done:
+                    return not answering.result()
                 if await self._missing_s() >= limit_s and not answering.done():
                     return True
-            return not answering.result()
         finally:
             answering.cancel()
 
@@ -101,6 +108,7 @@ class Leadership:
         if not known or any(each.leader for each in known):
             self._missing_since = inf
             return 0.0
+        # A node that has been a candidate for some time has had no leader for at least as long.
         candidate_s = max(
             (each.role_s for each in known if each.role in (Role.PRE_CANDIDATE, Role.CANDIDATE)), default=0.0
         )

@@ -56,23 +56,27 @@ class LockQueues:
         """
         if not name:
             raise InvalidRequest("the name is empty")
+        # A client that names no lease gets a new one. `grant_lease` returns its number, and its time to live.
         lease = lease_of(lease) or (await grant_lease(self._store, user, LEASE_S))[0]
         key = queue_key(name, lease)
         self._calls[key] += 1
+        # A task of its own, so that a cancelled call still learns which key it has to remove.
         joining = asyncio.create_task(self._join(key, lease, value))
         has_waited = False
         try:
             entry = await asyncio.shield(joining)
             while True:
                 found = await self._store.kv.read(predecessor_range(name, entry.token))
-                own, *before = [entry.key for entry in found.entries] or [b""]
-                if own != key:
+                # The read returns this client's key, and then its predecessor, if it has one. The empty key stands in
+                # if the read finds nothing.
+                newest_key, *predecessors = [entry.key for entry in found.entries] or [b""]
+                if newest_key != key:
                     raise Failure(Code.UNKNOWN, "mutex: session is expired")
-                if not before:
+                if not predecessors:
                     self._told.add(key)
                     return entry, found.revision
                 has_waited = True
-                await self._until_removed(name, {key, *before}, found.revision + 1)
+                await self._until_removed(name, {key, *predecessors}, found.revision + 1)
         except BaseException:
             await asyncio.shield(self._leave(joining, has_waited=has_waited))
             raise
@@ -116,4 +120,5 @@ def still_there(key: bytes, token: int) -> Compare:
 
     It is false for the token 0, which no entry has, and which a missing key would match.
     """
-    return Compare(key, "create_revision", "=" if token > 0 else "<", max(0, token))
+    relation = "=" if token > 0 else "<"  # No revision is below 0, so "<" never holds.
+    return Compare(key, "create_revision", relation, max(0, token))

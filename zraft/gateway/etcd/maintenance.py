@@ -86,34 +86,34 @@ async def defragment(call: Call, request: pb.Empty) -> pb.Done:
 @service.method("Hash", "maintenance/hash", pb.Empty, Right.ADMINISTER, Kind.WAITING)
 async def hash_all(call: Call, request: pb.Empty) -> pb.HashResponse:
     """Return a hash of the node's store."""
-    number = await _hash(call.member)
-    return pb.HashResponse(header=call.member.header(await call.member.revision()), hash=number)
+    checksum = await _hash(call.member)
+    return pb.HashResponse(header=call.member.header(await call.member.revision()), hash=checksum)
 
 
 @service.method("HashKV", "maintenance/hashkv", pb.HashKVRequest, Right.ADMINISTER, Kind.WAITING)
 async def hash_keys(call: Call, request: pb.HashKVRequest) -> pb.HashKVResponse:
     """Return a hash of the node's entries at a revision, and say how far the history reaches."""
     member = call.member
-    compacted = -1
+    compacted = -1  # As in etcd, this means that nothing has been compacted.
     revision = await member.revision()
     has_diverged = any(member.node in each.nodes for each in (await member.status()).differences or ())
     # A diverged node refuses reads, so its digest is used. That differs from all other hashes, as it should.
-    number = await _hash(member) if has_diverged else await _hash_at(member, max(0, request.revision) or revision)
-    try:
+    checksum = await _hash(member) if has_diverged else await _hash_at(member, max(0, request.revision) or revision)
+    try:  # If the first revision cannot be read, the error tells how far the history is compacted.
         await member.store.kv.read(Range(b"\0", revision=1, count_only=True))
     except Compacted as error:
         compacted = error.revision
-    return pb.HashKVResponse(header=member.header(revision), hash=number, compact_revision=compacted)
+    return pb.HashKVResponse(header=member.header(revision), hash=checksum, compact_revision=compacted)
 
 
 async def _hash_at(member: Member, revision: int) -> int:
     """Return the CRC-32 of all entries at a revision. Unlike the digest, it is the same in every term."""
     pages = Pages(Range(b"\0", b"", revision=revision, uncounted=True))
-    number = 0
+    checksum = 0
     while pages.next is not None:
         for entry in pages.add(await read_serializable(member, pages.next)):
-            number = zlib.crc32(encode(entry), number)
-    return number
+            checksum = zlib.crc32(encode(entry), checksum)
+    return checksum
 
 
 async def _hash(member: Member) -> int:
@@ -158,7 +158,8 @@ async def snapshot(call: Call, request: pb.Empty, send: Send) -> None:
             held.callback(call.common.snapshots.release)
             file = held.enter_context(tempfile.SpooledTemporaryFile(SPOOLED_BYTES_MAX))
             fetch = backend.run(write_padded, backend.config, file, node=backend.node, timeout_s=timeout_s)
-            await _send_file(file, await _outlasting(asyncio.create_task(fetch), held), send)
+            size = await _outlasting(asyncio.create_task(fetch), held)
+            await _send_file(file, size, send)
     except Unavailable as error:
         raise Failure(Code.UNAVAILABLE, f"zraft: {error}") from error
     except OSError as error:
@@ -167,9 +168,10 @@ async def snapshot(call: Call, request: pb.Empty, send: Send) -> None:
 
 
 async def _outlasting(fetching: asyncio.Task[int], held: ExitStack) -> int:
-    """Wait for a fetch. If the client leaves, the fetch goes on, and keeps what is `held` until its end.
+    """Wait for the fetch of a backup, and return its size.
 
-    A node keeps a half-read backup for 30 s, and only a few, so broken fetches would block all backups.
+    If the client leaves, the fetch goes on, and the resources in `held` are released only at its end. A node keeps a
+    half-read backup for 30 s, and only a few, so broken fetches would block all backups.
     """
     try:
         return await asyncio.shield(fetching)

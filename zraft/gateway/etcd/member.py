@@ -1,4 +1,8 @@
-"""The gateway as a member of an etcd cluster: it speaks for one node, or for the leader."""
+"""The gateway as a member of an etcd cluster: it speaks for one node, or for the leader.
+
+A read has one of three sources. `From.LEADER` is the leader. `From.ANY` is the asked node, once it has applied all
+that is committed. `From.STALE` is the asked node as it is, which needs no leader but may be outdated.
+"""
 
 import asyncio
 import functools
@@ -74,6 +78,7 @@ class Member:
 
     @property
     def _newest(self) -> Header:
+        """The revision and the term of the newest answer that this gateway has had from the cluster."""
         return self.store.header or Header(0, 0)
 
     def meet(self, leader: NodeId, term: int) -> None:
@@ -94,14 +99,14 @@ class Member:
     async def read_own(self, query: Range) -> Found:
         """Read one page from the node's own state, which needs no leader.
 
-        A member of etcd has applied each write that it has answered. So a node that is behind this gateway gets a
-        moment to catch up.
+        A member of etcd has applied each write that it has answered. So if the node's state is older than an answer
+        of this gateway, the node gets `LEADER_S` to catch up. After that, its older state is returned.
         """
         is_later_page = query.revision and query.uncounted
-        answered = query.revision if is_later_page else self._newest.revision
+        needed_revision = query.revision if is_later_page else self._newest.revision
         with suppress(FutureRevision):
             found = await _page(self._own, query, From.STALE)
-            if found.revision >= answered:
+            if found.revision >= needed_revision:
                 return found
         with suppress(TimeoutError, Unavailable):
             async with asyncio.timeout(LEADER_S):
@@ -117,12 +122,16 @@ class Member:
         with suppress(TimeoutError, Unavailable):
             async with asyncio.timeout(LEADER_S):
                 return (await self.read(query)).revision
-        answered = self._newest.revision
-        return max(answered, (await _page(self.store, query, From.STALE)).revision)
+        newest_answered = self._newest.revision
+        return max(newest_answered, (await _page(self.store, query, From.STALE)).revision)
 
     async def own_revision(self, own: Status) -> int:
-        """Return the revision of the node; that needs only the role ``monitor`` of the gateway's key."""
+        """Return the revision of the node whose status is `own`.
+
+        If the gateway's key may not read the store, an empty read is sent, which needs only the role ``monitor``.
+        """
         with suppress(AccessDenied):
+            # A node that has diverged refuses reads, so the cluster's revision stands in.
             return await self.revision() if own.differences else (await self.read_own(REVISION)).revision
         empty_read = functools.partial(EMPTY_READ, source=From.STALE)
         reply = (await self.backend.run(ask_nodes, self.backend.config, empty_read, nodes=[own.node]))[own.node]

@@ -60,6 +60,7 @@ class GrpcServer:
         return Call(self._api.common, method, user, stream.reached_at, needs_leader, timeout_s, stream.room, [])
 
     async def _serve(self, call: Call, stream: Stream, messages: Messages) -> None:
+        """Carry out a call within its deadline, and end its stream with the status."""
         failure = None
         try:
             await within_deadline(call, self._carry_out(call, stream, messages))
@@ -75,6 +76,7 @@ class GrpcServer:
         framing.finish(stream, failure)
 
     async def _carry_out(self, call: Call, stream: Stream, messages: Messages) -> None:
+        """Read the request of a call, or its many requests if it is a dialogue, and send the answers."""
         method = call.method
         if method.kind is Kind.DIALOGUE:
             stream.may_be_repeated = True
@@ -85,7 +87,7 @@ class GrpcServer:
             raise Failure(Code.INVALID_ARGUMENT, "zraft: the call has no request")
         request = _decoded(method, encoded)
         size = len(encoded)
-        del encoded
+        del encoded  # The call may wait for long, and should not keep its request in memory twice.
         if method.kind is Kind.STREAM:
             stream.may_be_repeated = True
             await self._api.stream(call, request, functools.partial(_send, stream))
@@ -108,6 +110,7 @@ async def _requests(method: Method, messages: Messages) -> AsyncIterator[Message
 
 
 async def _send(stream: Stream, answer: Message) -> None:
+    """Send one answer of a stream. Its memory is reserved in the budget until the client has read it."""
     encoded = answer.SerializeToString()
     await stream.room.wait_for(len(encoded))
     framing.send(stream, [encoded])

@@ -66,6 +66,11 @@ class EtcdJson:
             await self._serve(_BY_PATH[path], scope, receive, send)
 
     async def _serve(self, method: Method, scope: Scope, receive: Receive, send: Send) -> None:
+        """Carry out one call, and send its answer or its error.
+
+        A method with many answers sends them through a `_Stream`. Once that has begun, the HTTP status is sent
+        already, so an error becomes the last line of the body.
+        """
         stream = _Stream(send, scope["state"]["room"]) if method.kind in (Kind.STREAM, Kind.DIALOGUE) else None
         try:
             call = self._call(method, scope)
@@ -77,9 +82,9 @@ class EtcdJson:
                 return
             request = next(requests)
             answering = within_deadline(call, self._api.answer(call, request, request.ByteSize()))
-            kind = await (answering if method.kind is Kind.UNARY else _while_connected(answering, receive))
-            if kind is not None:
-                await _send_parts(send, kind, call.parts, scope["state"]["connection"])
+            answer_type = await (answering if method.kind is Kind.UNARY else _while_connected(answering, receive))
+            if answer_type is not None:  # None if the client has gone.
+                await _send_parts(send, answer_type, call.parts, scope["state"]["connection"])
         except Failure as failure:
             error = {"error": failure.message, "code": int(failure.code), "message": failure.message}
             document = error if stream is None else {"error": {"grpc_code": error["code"], **error}}
@@ -143,14 +148,15 @@ def _check(document: object, kind: Any) -> int:
     longest = 0
     for name, given in document.items():
         field = kind.fields_by_name.get(name) or _by_json_name(kind, name)
-        length = 0
         if field is None or given is None:
-            values: Any = ()
-        else:
-            values = given if isinstance(given, list) else [given]
+            continue
+        length = 0
+        values: Any = given if isinstance(given, list) else [given]
         for value in values:
             if field.message_type is not None:
-                length += isinstance(given, list) + _check(value, field.message_type)
+                length += _check(value, field.message_type)
+                if isinstance(given, list):
+                    length += 1
             elif field.type == field.TYPE_BYTES and not (isinstance(value, str) and _BASE64.fullmatch(value)):
                 raise ValueError(f"{name} must be in base64")
             elif (
@@ -237,7 +243,7 @@ class _Stream:
         await self._room.wait_for(answer.ByteSize())
         slices = [each async for each in _in_slices(json_text.pieces_of(answer))]
         await self._write(b"".join([b'{"result":', *slices, b"}\n"]), has_more=True)
-        if self._room.size:
+        if self._room.size:  # The answer was long enough to need a reservation in the memory budget.
             slices.clear()
             await self._write(b"", has_more=True)  # It waits until the client has taken the line.
             self._room.release()

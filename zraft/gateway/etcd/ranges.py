@@ -47,7 +47,11 @@ async def read_range(call: Call, query: Range, read_page: ReadPage) -> Found:
 
 
 async def _read_rest(call: Call, pages: Pages, entries: list[KeyValue], read_page: ReadPage) -> Found:
-    """Read the pages after the first, which has these `entries`, and encode all into `Call.parts`."""
+    """Read the pages after the first, which has these `entries`, and encode all into `Call.parts`.
+
+    A range that is sorted by another field is still read in the order of its keys (`pages.is_unsorted`). All entries
+    are then collected first, and encoded once `pages.found` has sorted them. Otherwise each page is encoded at once.
+    """
     size = 0
     count = 0
     unsorted: list[KeyValue] = []
@@ -57,7 +61,7 @@ async def _read_rest(call: Call, pages: Pages, entries: list[KeyValue], read_pag
         try:
             call.room.need(size)
         except NoRoom:
-            # Extrapolate from the entries so far, and add an eighth.
+            # Tell the caller how much memory to wait for: extrapolate from the entries so far, and add an eighth.
             guess = min(size * pages.count_max // max(1, count) * 9 // 8, GUESS_BYTES_MAX)
             raise NoRoom(guess if guess > size else 2 * size) from None
         if pages.is_unsorted:
@@ -85,7 +89,7 @@ async def _next_page(call: Call, query: Range, read_page: ReadPage) -> Found:
 
 async def _encode(call: Call, entries: list[KeyValue]) -> None:
     """Move entries to the parts of the answer."""
-    entries.reverse()
+    entries.reverse()  # So `pop` takes them in order, and frees each one once it is encoded.
     while entries:
         some: list[KeyValue] = []
         size = 0

@@ -79,18 +79,28 @@ class _Watch:
         self.timer: asyncio.TimerHandle | None = None
         """For ``progress_notify``."""
         self._waits_until = request.start_revision if request.start_revision > created_at + 1 else 0
+        """The start revision, if that lies in the future; otherwise 0."""
 
     def has_begun(self, revision: int) -> bool:
-        """Return False if the watch starts after `revision`. Told that revision, its client would resume too early."""
+        """Return whether the watch has started by `revision`.
+
+        If not, its client must not be told that revision, because it would then resume too early.
+        """
         return revision >= self._waits_until
 
 
 class _Stream:
-    """The watches of one client."""
+    """The watches of one client.
+
+    Two tasks work on a stream. `serve` answers the client's requests, which create and cancel watches. `follow`
+    sends the changes: a watch with news marks itself as *due*, which wakes `follow`. `_send_lock` keeps their
+    messages in order.
+    """
 
     def __init__(self, call: Call, send: Send) -> None:
         self._member = call.member
         self._all = call.common.watches
+        """The watches of all streams of the gateway."""
         self._send = send
         self._due: dict[_Watch, bool] = {}
         """The watches that have something to send. True means that a progress notification is due."""
@@ -99,12 +109,14 @@ class _Stream:
         self._numbers = count()
         self._backlog = StreamBacklog(call.common.backlogs)
         self._room = call.room
+        """The stream's reservation in the memory budget."""
         self._send_lock = asyncio.Lock()
         """Held from taking changes until they are sent, and while a request is answered."""
 
     async def serve(self, batches: ReadAhead) -> None:
         """Answer the requests in order; never returns."""
         while True:
+            # Consecutive requests to create a watch are handled together.
             for creates, run in groupby(await batches.take(), lambda request: request.HasField("create_request")):
                 if creates:
                     await self._create_all([each.create_request for each in run])
@@ -138,10 +150,12 @@ class _Stream:
                 await self._create(request, revision)
 
     async def _create(self, request: pb.WatchCreateRequest, revision: int | BaseException) -> None:
+        """Create one watch, and answer its request. `revision` is the store's revision, or the error of reading it."""
         try:
             if isinstance(revision, BaseException):
                 raise revision
-            revision = max(revision, self._member.header().revision)  # The one read may be compacted by now.
+            # The revision that was read may be compacted by now, so prefer a newer one that the gateway has seen.
+            revision = max(revision, self._member.header().revision)
             made = await self._begin(request, revision)
         except (_Refused, InvalidRequest, AccessDenied) as refused:
             answer = pb.WatchResponse(header=self._member.header(), watch_id=NO_WATCH, created=True, canceled=True)
@@ -155,7 +169,7 @@ class _Stream:
     async def _begin(self, request: pb.WatchCreateRequest, revision: int) -> _Watch:
         """Return a new watch; `revision` is that of the store."""
         key, end = _range_of(request)
-        if 0 < request.start_revision <= revision:  # Its first changes come at once.
+        if 0 < request.start_revision <= revision:  # Past changes arrive at once, so wait until they would fit.
             await self._room.wait_for(TAKEN_BYTES_MAX)
             self._room.release()
         if request.start_revision < 0:
@@ -196,6 +210,7 @@ class _Stream:
         await gone.changes.close()
 
     def _mark_due(self, own: _Watch, is_quiet: bool = False) -> None:
+        """Have `follow` serve a watch. `is_quiet` says that it has had no change for `NOTIFY_S`."""
         self._due[own] = is_quiet or self._due.get(own, False)
         self._has_due.set()
 
@@ -214,8 +229,8 @@ class _Stream:
             await self._has_due.wait()
             async with self._send_lock:
                 self._has_due.clear()
-                for own in [*self._due]:
-                    await self._send_news(own, is_quiet=self._due.pop(own))
+                for due_watch in [*self._due]:
+                    await self._send_news(due_watch, is_quiet=self._due.pop(due_watch))
             await asyncio.sleep(0)
 
     async def _send_news(self, own: _Watch, *, is_quiet: bool) -> None:
@@ -263,7 +278,7 @@ class _Stream:
         for part in parts:
             await self._room.wait_for(2 * _size(part))  # For the message, and for its encoding.
             answer = pb.WatchResponse(header=self._member.header(taken.revision), watch_id=own.number)
-            answer.fragment = part is not parts[-1]
+            answer.fragment = part is not parts[-1]  # Tells the client that more parts follow.
             for number, change in enumerate(part, 1):
                 _fill_event(answer.events.add(), change)
                 if not number % SLICE_ENTRIES:
@@ -276,6 +291,7 @@ class _Refused(Exception):
 
 
 def _range_of(request: pb.WatchCreateRequest) -> tuple[bytes, bytes | None]:
+    """Return the first key and the end of the watched range. An empty key stands for the lowest key."""
     return request.key or b"\0", end_of(request.range_end)
 
 
@@ -305,10 +321,11 @@ def _fragments(changes: list[Change]) -> Iterator[list[Change]]:
     part: list[Change] = []
     size = 0
     for change in changes:
-        size += (own := _size([change]))
+        change_size = _size([change])
+        size += change_size
         if part and size > FRAGMENT_BYTES:
             yield part
             part = []
-            size = own
+            size = change_size
         part.append(change)
     yield part

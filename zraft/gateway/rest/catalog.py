@@ -3,6 +3,12 @@
 Requests are taken as its clients send them: numbers also as text, and an empty text for what is not set. Each path
 works with and without a slash at its end. A missing record is answered with 404 and a text, any other error with an
 object that has a ``message``.
+
+A topic has the name that its client has sent, but an older catalog accepts only simple names. So the catalog may
+know it by an *encoded* name: `stored` encodes a name, and `readable` decodes those in a message. `form` converts a
+record of the catalog to the JSON of this API.
+
+The catalog's *revision* rises with each change, and it keeps an *event* with the time of each recent one.
 """
 
 import re
@@ -185,19 +191,21 @@ async def delete_broker(backend: Cluster, broker_id: BrokerName) -> Response:
 @_route("POST", "/register_topic/", 400, changes=True)
 async def register_topic(backend: Cluster, topic: TopicRequest) -> str:
     """Register a topic, and return its uuid; if the name exists, return the uuid of that topic."""
-    name = stored(topic.name)
-    if await _catalog_name(backend, topic.name) != name:
+    encoded = stored(topic.name)
+    # Try the name as it was sent, unless it needs the encoding, or a topic has the encoded name already.
+    if await _catalog_name(backend, topic.name) != encoded:
         try:
             return (await backend.result(backend.client.catalog.topic.submit_register(topic.name))).uuid
         except InvalidRequest as refusal:
+            # An older catalog refuses a name that is not simple. The encoded name is then registered below.
             if not str(refusal).startswith(commands.NOT_A_SIMPLE_NAME):
                 raise
-    if len(name) > commands.NAME_CHARS_MAX:
+    if len(encoded) > commands.NAME_CHARS_MAX:
         raise InvalidRequest(
             f"the name is too long; there is room for {commands.NAME_CHARS_MAX} of A-Z a-z 0-9 . -,"
             " and for fewer of other characters"
         )
-    return (await backend.result(backend.client.catalog.topic.submit_register(name))).uuid
+    return (await backend.result(backend.client.catalog.topic.submit_register(encoded))).uuid
 
 
 @_route("GET", "/get_topic/", 404, model=list[TopicRecord] | TopicRecord)
@@ -240,6 +248,7 @@ async def _catalog_name(backend: Backend, name: str) -> str:
     encoded = stored(name)
     if commands.is_simple_name(name) or not commands.is_name(name):
         return encoded
+    # The catalog may accept this name as it is, but a topic that was registered encoded keeps that name.
     return encoded if await backend.result(backend.client.catalog.topic.submit_get(encoded)) else name
 
 
@@ -256,10 +265,10 @@ async def register_partition(backend: Cluster, partition: PartitionRequest) -> s
     """Register a partition of a topic, and return the uuid of the topic; if the partition exists, it stays as it is."""
     if not partition.topicUUID:
         raise InvalidRequest("topicUUID is empty; register the topic at /register_topic/ and send the uuid it returns")
-    named = (partition.replicas, partition.ISR, partition.removingReplicas, partition.addingReplicas)
-    replicas, isr, removing, adding = [
-        None if brokers is None else [await _broker_id(backend, broker) for broker in brokers] for brokers in named
-    ]
+    replicas = await _broker_ids(backend, partition.replicas)
+    isr = await _broker_ids(backend, partition.ISR)  # The in-sync replicas.
+    removing = await _broker_ids(backend, partition.removingReplicas)
+    adding = await _broker_ids(backend, partition.addingReplicas)
     leader = None if partition.leader is None else await _broker_id(backend, partition.leader)
     future = backend.client.catalog.partition.submit_register(
         await _topic_key(backend, partition.topicUUID),
@@ -273,7 +282,14 @@ async def register_partition(backend: Cluster, partition: PartitionRequest) -> s
     return (await backend.result(future)).topic_uuid
 
 
+async def _broker_ids(backend: Backend, names: list[int | str] | None) -> list[int] | None:
+    if names is None:
+        return None
+    return [await _broker_id(backend, name) for name in names]
+
+
 async def _broker_id(backend: Backend, name: int | str) -> int:
+    """Return the number of a broker that is named by number or by uuid."""
     if isinstance(name, int):
         return name
     broker = await _found(backend, backend.client.catalog.broker.submit_get(name), Broker)
@@ -344,6 +360,7 @@ async def list_producers(backend: Cluster) -> Response:
 @_route("POST", "/get_producer/", 400, 404, model=ProducerRecord)
 async def show_producer(backend: Cluster, search: ProducerSearch) -> Response:
     """Show one producer."""
+    # The older service documents the producer's number under the name partitionId.
     number = search.partitionId if search.producerId is None else search.producerId
     if number is None:
         raise InvalidRequest("producerId is missing; send it with brokerId, or use GET for all producers")
@@ -412,16 +429,18 @@ async def _revision(backend: Backend, timestamp: float | str | None) -> int:
     if timestamp is None or timestamp == "":
         return 0
     time_ms = _milliseconds(timestamp)
-    events = backend.client.catalog.submit_events
-    later = await backend.result(events(time_ms))
-    if later:
+    submit_events_since = backend.client.catalog.submit_events
+    later_events = await backend.result(submit_events_since(time_ms))
+    if later_events:
         # The revision before the first later event is the answer only if its own event is still known.
-        before = later[0].revision - 1
+        before = later_events[0].revision - 1
         event = await _event_after(backend, before - 1) if before else None
         return before if event is not None and event.revision == before else 0
     # Nothing has changed since then, so the newest event has the answer. Try the last day first, which is shorter.
-    earlier = await backend.result(events(max(0, time_ms - DAY_MS))) or await backend.result(events())
-    return earlier[-1].revision if earlier else 0
+    earlier_events = await backend.result(submit_events_since(max(0, time_ms - DAY_MS))) or await backend.result(
+        submit_events_since()
+    )
+    return earlier_events[-1].revision if earlier_events else 0
 
 
 async def _event_after(backend: Backend, revision: int) -> Happened | None:
@@ -436,9 +455,9 @@ def _milliseconds(timestamp: float | str) -> int:
     try:
         # Clients that do not say that they send JSON send a number as text.
         is_number = isinstance(timestamp, float) or _NUMBER.fullmatch(timestamp.strip()) is not None
-        found = round(float(timestamp) * 1_000) if is_number else since(str(timestamp), time.time_ns() // 1_000_000)
+        time_ms = round(float(timestamp) * 1_000) if is_number else since(str(timestamp), time.time_ns() // 1_000_000)
     except (ValueError, OverflowError):
-        found = -1
-    if not 0 <= found <= LATEST_MS:
+        time_ms = -1  # Out of range, so it is refused below.
+    if not 0 <= time_ms <= LATEST_MS:
         raise InvalidRequest("timestamp must be a time such as 2026-01-31 12:00:00, in UTC, or seconds since 1970")
-    return found
+    return time_ms

@@ -2,6 +2,8 @@
 
 Each answer has a status, data, and a message in words. Without a leader, an answer has what the nodes that answer know,
 and the message says that it is not confirmed.
+
+In the demo, each node has a position on a plane. When the leader moves, the other nodes follow it as its *escort*.
 """
 
 from collections.abc import Callable, Mapping
@@ -120,17 +122,17 @@ async def list_nodes(backend: Cluster, ip: Ip = None) -> Envelope:
     status = answers.get(node)
     if status is None:
         raise Unavailable(f"{node} does not answer")
-    places, note = await _places(backend, answers)
-    return Envelope(data=_full(backend.config, node, status, places), message=_text(f"this is {node}", note))
+    positions, note = await _places(backend, answers)
+    return Envelope(data=_full(backend.config, node, status, positions), message=_text(f"this is {node}", note))
 
 
 @router.get("/nodes/full")
 async def list_nodes_in_full(backend: Cluster) -> Envelope:
     """Show all about all nodes: address, age, term, log and position."""
     answers = await _answers(backend)
-    places, note = await _places(backend, answers)
+    positions, note = await _places(backend, answers)
     rows = [
-        {"status": "OK" if status else "503", "message": _full(backend.config, node, status, places)}
+        {"status": "OK" if status else "503", "message": _full(backend.config, node, status, positions)}
         for node, status in answers.items()
     ]
     return Envelope(data=rows, message=_text(_heard(answers), note))
@@ -139,8 +141,8 @@ async def list_nodes_in_full(backend: Cluster) -> Envelope:
 @router.get("/nodes/position")
 async def list_positions(backend: Cluster) -> Envelope:
     """Show the position of each node in the escort."""
-    places, note = await _places(backend, await _answers(backend))
-    rows = [{"node": node, "position": place} for node, place in places.items()]
+    positions, note = await _places(backend, await _answers(backend))
+    rows = [{"node": node, "position": position} for node, position in positions.items()]
     return Envelope(data=rows, message=_text("the positions of all nodes", note))
 
 
@@ -162,10 +164,11 @@ async def _places(
     query = commands.encode(commands.AskFormation())
     future = backend.client.submit_query(commands.MACHINE, query, commands.decode_formation, source)
     formation: commands.Formation = await backend.result(future)
-    places = {
+    positions = {
         stand.node: None if stand.position is None else commands.units(stand.position) for stand in formation.stands
     }
-    return places, "" if has_leader else "positions are not confirmed: there is no leader"
+    note = "" if has_leader else "positions are not confirmed: there is no leader"
+    return positions, note
 
 
 def _brief(config: Config, node: NodeId, status: Status | None) -> dict[str, Any]:
@@ -198,6 +201,7 @@ def _heard(answers: Mapping[NodeId, Status | None]) -> str:
 
 
 def _text(*parts: str) -> str:
+    """Join the parts of a message that are not empty."""
     return "; ".join(part for part in parts if part)
 
 
@@ -249,7 +253,9 @@ async def _same_origin(request: Request) -> None:
     """
     headers = request.headers
     is_browser = "referer" in headers or ("accept-language" in headers and "Mozilla/" in headers.get("user-agent", ""))
-    if headers.get("sec-fetch-site", "unknown" if is_browser else "none") not in ("same-origin", "none"):
+    # "none" means that no page has caused the request. That is assumed for a program, but not for a browser.
+    site = headers.get("sec-fetch-site", "unknown" if is_browser else "none")
+    if site not in ("same-origin", "none"):
         raise HTTPException(403, "a page of another site must not move the escort; send a POST request from a program")
 
 
@@ -292,7 +298,10 @@ async def list_leaders(backend: Cluster, term: OneTerm = None) -> Envelope:
 
 
 class _Hurried:
-    """A client that gives up early, so that a request that asks several times is answered within the timeout."""
+    """A stand-in for a client's `Caller` that gives up early, and passes everything else on to the real one.
+
+    So a request that asks the cluster several times is still answered within the gateway's timeout.
+    """
 
     def __init__(self, client: Client) -> None:
         self._caller = client._caller
@@ -316,7 +325,11 @@ async def _history(
     term: Term | None,
     read: Callable[[HistoryClient, Callable[[str], None]], list[Result]],
 ) -> tuple[list[Result], list[str]]:
-    """Return what `read` finds in the history, and the notes about what is missing; requests for all terms share it."""
+    """Return what `read` finds in the history, and the notes about what is missing.
+
+    `read` runs in a thread. It gets the history, and a function that takes a note. Concurrent requests for all terms
+    share one result, which is cached under `name`.
+    """
 
     async def ask() -> tuple[list[Result], list[str]]:
         notes: list[str] = []
@@ -342,7 +355,8 @@ def _election(election: ElectionRecord) -> dict[str, Any]:
 
 def _candidate(candidacy: Candidacy) -> dict[str, Any]:
     about: dict[str, Any] = msgspec.to_builtins(candidacy)
-    return about | {"by_timeout": candidacy.cause == Cause.TIMEOUT, "time": iso(about.pop("wall_ms"))}
+    wall_ms = about.pop("wall_ms")
+    return about | {"by_timeout": candidacy.cause == Cause.TIMEOUT, "time": iso(wall_ms)}
 
 
 def _leader(period: LeaderPeriod) -> dict[str, Any]:
@@ -370,7 +384,8 @@ async def show_logs(backend: Cluster, ip: Ip = None, last: Last = LOG_ENTRIES) -
     if not any(answers.values()):
         raise Unavailable(f"no answer from {', '.join(nodes)}")
     rows = [_log(backend.config, node, status) for node, status in answers.items()]
-    return Envelope(data=rows if ip is None else rows[0]["message"], message=_heard(answers))
+    data = rows if ip is None else rows[0]["message"]
+    return Envelope(data=data, message=_heard(answers))
 
 
 def _log(config: Config, node: NodeId, status: Status | None) -> dict[str, Any]:

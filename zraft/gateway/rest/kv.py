@@ -101,9 +101,9 @@ async def put_key(backend: Cluster, request: Request) -> Response:
     """Set a key to the body, whatever its type is."""
     key = key_of(request)
     conditions = Preconditions.of(request.headers)
-    before, revision = await _change(backend, conditions, Put(key, await _value_of(request)))
-    _check(conditions, before)
-    return Response(status_code=204 if before else 201, headers=HEADERS | {"ETag": tag_of(revision)})
+    old_revision, revision = await _change(backend, conditions, Put(key, await _value_of(request)))
+    _check(conditions, old_revision)
+    return Response(status_code=204 if old_revision else 201, headers=HEADERS | {"ETag": tag_of(revision)})
 
 
 @router.delete(_PATH, dependencies=[needs(Right.WRITE)], **_documented(204, 403, 404))
@@ -111,10 +111,10 @@ async def delete_key(backend: Cluster, request: Request) -> Response:
     """Remove a key."""
     key = key_of(request)
     conditions = Preconditions.of(request.headers)
-    before, _ = await _change(backend, conditions, Delete(key))
-    if not before:
+    old_revision, _ = await _change(backend, conditions, Delete(key))
+    if not old_revision:
         raise _missing(key)  # This comes before the conditions: RFC 9110, section 13.2.1.
-    _check(conditions, before)
+    _check(conditions, old_revision)
     return Response(status_code=204, headers=HEADERS)
 
 
@@ -127,11 +127,12 @@ def key_of(request: Request) -> bytes:
     The path that the server has decoded lacks the bytes that are no UTF-8, so this decodes it again.
     """
     path: str = request.scope["path"]
-    before = path.removesuffix(request.path_params["key"])  # With the path of a proxy, if that has left it there.
-    key = unquote_to_bytes(request.scope["raw_path"])[len(before.encode()) :]
+    route_prefix = path.removesuffix(request.path_params["key"])  # With the path of a proxy, if that has left it there.
+    key = unquote_to_bytes(request.scope["raw_path"])[len(route_prefix.encode()) :]
     query = parse_qsl(request.scope["query_string"].decode("latin-1"), keep_blank_values=True, encoding="latin-1")
     if not key and [name for name, _ in query] == ["key"]:
-        key = query[0][1].encode("latin-1")
+        _, value = query[0]
+        key = value.encode("latin-1")  # Latin-1 maps each character back to the byte that was sent.
     elif query:
         raise InvalidRequest("name one key, as /kv/KEY or as /kv/?key=KEY, and nothing else; a ? in a key is %3F")
     if not key:
@@ -153,10 +154,11 @@ async def _change(backend: Backend, conditions: Preconditions, step: Put | Delet
     try:
         done = await backend.store.kv.transaction(then=[Range(key, keys_only=True), conditions.guard(key, step)])
     except TooLarge as error:
+        # 414 if the key is too long, and 413 if the value is.
         raise HTTPException(414 if limits and len(key) > limits.key_bytes_max else 413, str(error)) from error
-    before = done.results[0]
-    assert isinstance(before, Read), "the first step is a range"
-    return next((entry.mod_revision for entry in before.found.entries), 0), done.revision
+    read_before = done.results[0]
+    assert isinstance(read_before, Read), "the first step is a range"
+    return next((entry.mod_revision for entry in read_before.found.entries), 0), done.revision
 
 
 def _check(conditions: Preconditions, revision: int) -> None:

@@ -61,6 +61,8 @@ class Preconditions(NamedTuple):
 
     def guard(self, key: bytes, step: Step) -> Step:
         """Return a step of a transaction that does `step` exactly if no header is `failing`."""
+        # A transaction can only test that all of its conditions hold, so both headers test for a mismatch.
+        # If-None-Match then does the step, and If-Match does it otherwise.
         if self.if_none_match is not None:
             step = Nested(self.if_none_match.mismatch(key), then=[step])
         if self.if_match is not None:

@@ -53,11 +53,12 @@ def _decoded(name: str) -> str | None:
     if found is None:
         return None
     try:
+        # Replace each escape by the character of that number; Latin-1 then turns those into the bytes of UTF-8.
         original = _BYTE.sub(lambda byte: chr(int(byte[1], 16)), found[1]).encode("latin-1").decode()
     except UnicodeDecodeError:
         return None
-    needed = not _is_accepted(original) or _decoded(original) is not None
-    return original if needed and _encoded(original) == name else None
+    needs_encoding = not _is_accepted(original) or _decoded(original) is not None
+    return original if needs_encoding and _encoded(original) == name else None
 
 
 def _is_accepted(name: str) -> bool:

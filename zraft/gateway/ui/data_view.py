@@ -31,7 +31,8 @@ _HEADERS = HEADERS | {"Cache-Control": "no-store"}
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     """Provide what all pages share while the application runs."""
     store = app.state.backend.store
-    app.state.key_list, app.state.lock_list = KeyList(store), LockList(store)
+    app.state.key_list = KeyList(store)
+    app.state.lock_list = LockList(store)
     app.state.write_rate = WriteRate(store, may_be_refused=app.state.backend.config.security.key is not None)
     following = asyncio.create_task(app.state.write_rate.follow())
     yield
@@ -45,7 +46,7 @@ router = APIRouter(prefix="/data", route_class=DataRoute, lifespan=lifespan, inc
 
 @router.get("/logs")
 async def show_logs(request: Request, columns: int = NEWEST) -> Json:
-    """Show the newest entries of each node, and keep the nodes being asked for a moment."""
+    """Show the newest entries of each node, and ask the watcher to go on reading the logs for a moment."""
     watcher = request.app.state.live.watcher
     watcher.start()
     watcher.wants_logs = True
@@ -74,7 +75,7 @@ async def show_writes(request: Request) -> Json:
 
 @router.get("/escort")
 async def show_escort(backend: Cluster) -> Json:
-    """Show the formation, its march, and where its head has been."""
+    """Show the escort demo: the positions of the nodes, and the trail of the leader's last moves."""
     return Json(await backend.share("escort", lambda: _formation(backend.store)), headers=_HEADERS)
 
 
@@ -89,5 +90,5 @@ async def _formation(store: AsyncClient) -> dict[str, Any]:
 
 
 def _origin(row: escort.Row) -> escort.Vector:
-    """Return where the head was before a move."""
+    """Return where the leader was before a move."""
     return row.leader_position[0] - row.move[0], row.leader_position[1] - row.move[1]

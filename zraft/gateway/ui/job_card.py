@@ -45,7 +45,8 @@ class NewestRun:
         """Take in an event of any kind."""
         if not isinstance(body, HookEvent) or body.event != "leader":
             return
-        run = body.term or event.term, body.seq, event.node
+        term = body.term or event.term
+        run = term, body.seq, event.node
         if run < self._run:
             return
         if run > self._run:
@@ -60,7 +61,8 @@ class NewestRun:
 
     def lines_on(self, node: NodeId) -> list[Line]:
         """Return the lines, oldest first, if the run is one of this node."""
-        return [self._lines[key] for key in sorted(self._lines)] if node == self._run[2] else []
+        _, _, run_node = self._run
+        return [self._lines[key] for key in sorted(self._lines)] if node == run_node else []
 
 
 class NodeJob(NamedTuple):
@@ -74,7 +76,11 @@ class NodeJob(NamedTuple):
 
 
 class JobReader:
-    """Asks each process of a node once for its command, which no event has, and for what it printed before."""
+    """Asks each process of a node once for its command, which no event has, and for what it printed before.
+
+    A *boot id* identifies one process of a node, so a restarted node is asked again. The questions run in
+    `executor`, one round at a time.
+    """
 
     def __init__(self, config: Config, executor: Executor) -> None:
         self._config = config
@@ -97,6 +103,7 @@ class JobReader:
             return []
         found = [] if self._answers is None else self._answers.result()
         self._read |= {each.node: each.boot_id for each in found}
+        # The nodes whose current process has not answered yet.
         due = dict(self._wanted.items() - self._read.items())
         self._wanted.clear()
         self._answers = self._executor.submit(self._ask, due) if due else None

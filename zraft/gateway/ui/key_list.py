@@ -65,7 +65,7 @@ class KeyList:
         if start and not start.startswith(prefix):
             raise InvalidRequest("start must begin with prefix")
         read = self._store.kv.read
-        low = prefix or b"\0"
+        low = prefix or b"\0"  # A zero byte is the lowest key.
         high = end_of_prefix(prefix)
         if back:
             earlier = await read(Range(low, start or high, limit=ROWS, descending=True, keys_only=True, uncounted=True))
@@ -73,11 +73,11 @@ class KeyList:
         found = await read(Range(start or low, high, limit=ROWS, keys_only=True))
         if start and not found.entries and not back:
             return await self.page(prefix, b"", back=True)
-        before = (await read(Range(low, start, count_only=True))).count if start else 0
+        count_before = (await read(Range(low, start, count_only=True))).count if start else 0
         return {
             "rows": await self._rows(found.entries),
-            "before": before,
-            "count": before + found.count,
+            "before": count_before,
+            "count": count_before + found.count,
             "start": printable(start),
             "next": None if found.next is None else printable(found.next),
         }
@@ -92,13 +92,16 @@ class KeyList:
             # Begin with the stalest key. Otherwise a long value that changes often would starve the keys after it.
             first = min(missing, key=lambda entry: shown[entry.key].revision).key
             oldest = min(entry.mod_revision for entry in missing)
+            # From that key to the last missing one, read only the entries that have changed since `oldest`.
             query = Range(first, missing[-1].key + b"\0", limit=ROWS, uncounted=True, changed=(oldest, 0))
             # This is one answer of the node, which ends at `PAGE_BYTES_MAX`; `kv.read` would go on.
             found = commands.decode_found(await self._store.query(commands.MACHINE, commands.encode(query)))
             for entry in found.entries:
                 read_bytes += len(entry.value)
                 if entry.key in entries:
-                    entries[entry.key], shown[entry.key] = entry, _Shown(entry.mod_revision, beginning(entry.value))
+                    entries[entry.key] = entry
+                    shown[entry.key] = _Shown(entry.mod_revision, beginning(entry.value))
+            # What is left are the keys before this read, and those after the point at which its answer ended.
             missing = [each for each in missing if each.key < first or (found.next and each.key >= found.next)]
         self._keep(shown)
         return [_row(entry, shown[key]) for key, entry in entries.items()]
@@ -133,7 +136,8 @@ def beginning(value: bytes) -> dict[str, Any]:
     except UnicodeDecodeError:
         text = None
     if text is not None and not _CONTROL.search(head):
-        # A single ASCII byte is also a number in msgpack. The client never encodes a number so that it is a digit.
+        # A single ASCII byte is also a number in msgpack, so both readings are shown. A digit can only be text,
+        # because zraft's client never encodes a number as such a byte.
         also = {"as_msgpack": str(value[0])} if len(value) == 1 and not value.isdigit() else {}
         return {"text": printable(text.encode()), "is_binary": False, "is_cut": head != value, "size": size, **also}
     if (decoded := _from_msgpack(value)) is not None:

@@ -72,6 +72,7 @@ class Page:
     def __init__(self, user: User = ANYBODY, *, with_command: bool = False) -> None:
         self.user = user
         self.with_command = with_command
+        """Whether the page may see the job's arguments."""
         self._waiting: asyncio.Queue[bytes | None] = asyncio.Queue(BEHIND_MAX)
 
     def put(self, news: bytes) -> bool:
@@ -129,7 +130,9 @@ class Pages:
         self._sent_at = now_ms
         self._parts |= changed
         moved = message("moves", _encode(moves)) if moves else b""
+        # The same message twice: with the job's arguments, and without them.
         news = {each: scene_message(changed, with_command=each) + moved for each in (False, True)}
+        # Send it to each page, and drop the pages that are too far behind.
         self._pages = {page for page in self._pages if page.put(news[page.with_command])}
         self._forget_if_empty()
 
@@ -241,7 +244,15 @@ class Watcher:
             self._end_pages()
 
     def _follow(self) -> None:
-        """Follow one cluster until another takes its place."""
+        """Follow one cluster until another takes its place.
+
+        Each round of the loop has these steps:
+
+        1. Wait for events until the next scene is due, and add them to the picture.
+        2. Refresh the logs, if a page shows them.
+        3. If an event is urgent, make the next scene due earlier.
+        4. If the scene is due, send it. The first one waits until all nodes are heard, or for `SETTLE_MS`.
+        """
         picture = Picture(self.config)
         due_ms = 0.0
         sent_ms = 0.0
@@ -250,6 +261,7 @@ class Watcher:
             ThreadPoolExecutor(1, "job of the page") as executor,
         ):
             jobs = JobReader(self.config, executor)
+            # `feed.now` returns the monotonic time and the wall time, in milliseconds.
             settled_ms = feed.now()[0] + SETTLE_MS
             while not (self._ended.is_set() or feed.is_outdated):
                 arrivals = feed.take(feed.wait(max(0.0, due_ms - feed.now()[0])))
@@ -307,6 +319,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     """Provide the pages while the application runs."""
     live = app.state.live = Live(app.state.backend.config)
     logins = app.state.logins
+    # When the users file changes, end the pages of the users who have changed.
     logins.on_change.append(lambda: live.pages.end(lambda user: logins.present(user) == user))
     yield
     live.pages.end()

@@ -60,13 +60,16 @@ def _lock(queue: list[Contender]) -> dict[str, Any]:
 
 
 def _contender(each: Contender) -> dict[str, Any]:
+    """Return what the page shows of one program that holds a lock, or waits for it."""
     value = beginning(each.value)
-    return {
+    shown: dict[str, Any] = {
         "holds": each.holds,
         "host": None if each.host is None else printable(each.host.encode()[:TEXT_BYTES]),
         "pid": each.pid,
         "token": each.token,
         "lease": f"{each.lease:x}",
         "value": value["text"] + ("…" if value["is_cut"] else ""),
-        **({"kind": each.role, "since_ms": each.since_ms} if each.kind else {}),
     }
+    if each.kind:
+        shown |= {"kind": each.role, "since_ms": each.since_ms}
+    return shown

@@ -5,6 +5,10 @@ A *scene* is the state of the cluster at one moment. It consists of named *parts
 
 The page keeps the parts that it has, and gets only those that change. So a part has no value that changes by itself,
 such as an age, unless the page shows it.
+
+`Picture` feeds the events into the monitor's model, and converts that model's `Scene` to parts. The job's card is
+made from a `JobState`: its `phase` says what the job does, its `cause` what is wrong, and its `facts` have what the
+nodes have reported. In a `Run` of the job, `told` is the report of its node, as it was sent.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -94,6 +98,7 @@ class Picture:
         self._scripts: dict[NodeId, Script | None] = {}
         """The job of each node that was asked."""
         self._moves: dict[tuple[str, NodeId, NodeId], dict[str, Any]] = {}
+        """The moves that were not sent yet, by their kind, sender and receiver."""
         self._reasons: dict[Term, str] = {}
         """For each term, why its election took place."""
         self._leaders: dict[Term, NodeId] = {}
@@ -109,14 +114,15 @@ class Picture:
     def add(self, arrival: Arrival) -> None:
         """Take in an event."""
         event = arrival.event
-        if event.node.strip("-"):  # Some events are about the whole cluster.
+        if event.node.strip("-"):  # An event about the whole cluster has "-", or nothing, in place of a node.
             self._model.add_node(event.node)
         body = feed_body(event)
         self._model.add_decoded(event, body, arrival.now_ms, is_past=arrival.is_past)
         self._run.add(event, body)
-        if arrival.is_past:
+        if arrival.is_past:  # It is from the node's history, and says nothing of the present.
             return
-        self.has_status |= event.kind == "status"
+        if event.kind == "status":
+            self.has_status = True
         has_ended = isinstance(body, ProcessEvent) and body.what in _ENDED
         if event.kind == "status" or isinstance(body, GoneEvent) or has_ended:
             self._heard.add(event.node)
@@ -175,12 +181,12 @@ class Picture:
         return msgspec.structs.replace(election, leader=leader, candidacies=tuple(known))
 
     def _offers(self, scene: Scene) -> dict[NodeId, list[dict[str, str]]]:
-        """Return the faults that each node can get here."""
-        own = faults.targets(self._config, is_supervised=scene.is_supervised)
+        """Return the faults that can be injected into each node from this host."""
+        targets = faults.targets(self._config, is_supervised=scene.is_supervised)
         return {
             node.name: [each._asdict() for each in offers(node, scene.groups, len(scene.nodes))]
             for node in scene.nodes
-            if node.name in own
+            if node.name in targets
         }
 
     def logs(self, now_ms: float, wall_ms: int) -> LogGrid:
@@ -189,21 +195,24 @@ class Picture:
 
     def _job_parts(self, scene: Scene) -> dict[str, Any]:
         """Return two parts: the job's card, and the job's arguments."""
-        node, text, is_bad, last = script_state(scene.nodes)
+        node, text, is_bad, output = script_state(scene.nodes)
         lines = self._run.lines_on(node)
-        if last and not any(line.text.startswith(last.removesuffix("..").removesuffix("…")) for line in lines):
-            lines = [*lines, Line(None, last)][-OUTPUT_MAX:]
+        # Append the last output of a failed run, unless the lines have it already. The status may have cut it short
+        # with an ellipsis.
+        if output and not any(line.text.startswith(output.removesuffix("..").removesuffix("…")) for line in lines):
+            lines = [*lines, Line(None, output)][-OUTPUT_MAX:]
         job = _present_job(scene.nodes)
         has_job = not _lacks_job(job, scene.nodes)
+        # If the job has no node, show the command of the first node that was asked.
         script = self._scripts.get(node or min(self._scripts, default=""))
-        known = script or Script(Arguments(self._run.file))
+        shown_script = script or Script(Arguments(self._run.file))
         card = {
             "node": node,
             "text": text,
             "is_bad": is_bad,
             "phase": job.phase if has_job else Phase.NONE,
             "run_node": job.node,
-            "program": program_text(known) if has_job else "",
+            "program": program_text(shown_script) if has_job else "",
             "output": [line.text for line in lines],
             "printed_ms": [line.at_ms for line in lines],
         }
@@ -241,7 +250,8 @@ def node_part(node: NodeRow, wall_ms: int) -> dict[str, Any]:
     """Return what the page shows of a node."""
     status = node.status
     is_silent = node.state in _SILENT
-    heard_ms = None if node.seen_s is None or not is_silent else round(wall_ms / 1_000 - node.seen_s) * 1_000
+    # Rounded to seconds, so that the part does not change with each scene.
+    last_heard_ms = None if node.seen_s is None or not is_silent else round(wall_ms / 1_000 - node.seen_s) * 1_000
     return {
         "name": node.name,
         "host": node.host,
@@ -252,7 +262,7 @@ def node_part(node: NodeRow, wall_ms: int) -> dict[str, Any]:
         "behind": node.behind,
         "term": None if status is None else status.term,
         "last_index": None if status is None else status.last_index,
-        "heard_ms": heard_ms,
+        "heard_ms": last_heard_ms,
     }
 
 
@@ -291,7 +301,11 @@ def _lacks_job(job: JobState, nodes: Sequence[NodeRow]) -> bool:
 
 
 def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
-    """Return the job's node, its state in words, whether that is bad, and its last output if it failed."""
+    """Return what the job's card says, as four values.
+
+    They are the job's node, its state in words, whether that state is bad, and the last output if the run has
+    failed. The words are up to three sentences: what the job does, how a power-off has ended, and what is wrong.
+    """
     job = _present_job(nodes)
     if _lacks_job(job, nodes):
         return "", NO_SCRIPT, False, ""
@@ -301,18 +315,21 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     node = job.node or job.facts.last_node or job.facts.lease.node or ""
     is_finishing = job.facts.finishing_run is not None
     has_finished = node in job.facts.runs and job.facts.runs[node].has_finished
+    # The job has finished for a planned stop, and now no node is fit to take it over.
     is_stranded = has_finished and job.cause is jobstate.Cause.NO_FIT_NODE
     is_blocked = job.cause in (jobstate.Cause.TAKEOVER_BLOCKED, jobstate.Cause.POWER_OFF_FAILED)
     has_advice = job.phase in (Phase.STARTING, Phase.STOPPED) or is_finishing or is_stranded or is_blocked
-    sentences = [] if job.phase is Phase.STOPPED or is_stranded or is_blocked else [_phase_text(job)]
+    is_explanation_enough = job.phase is Phase.STOPPED or is_stranded or is_blocked
+    sentences = [] if is_explanation_enough else [_phase_text(job)]
     sentences += holder_words.outcome(job.facts.lease.power_off)
-    if (words := explain(job)) is not None:
-        text = words.line if has_advice else words.text.removesuffix(".")
-        full_stop = "" if "Run: " in text else "."  # A command is there to be copied.
+    if (explanation := explain(job)) is not None:
+        # `text` says what is wrong, and `line` adds the advice to that.
+        text = explanation.line if has_advice else explanation.text.removesuffix(".")
+        full_stop = "" if "Run: " in text else "."  # A full stop after a command would be copied with it.
         sentences.append(f"{_capitalized(text)}{full_stop}")
     elif job.is_paused:
         sentences.append("Hooks are paused, so there is no failover.")
-    is_bad = words is not None and job.cause is not jobstate.Cause.FINISHING
+    is_bad = explanation is not None and job.cause is not jobstate.Cause.FINISHING
     return node, " ".join(filter(None, sentences)), is_bad, ""
 
 

@@ -79,10 +79,10 @@ def spans(samples: list[Sample], now_s: float) -> list[tuple[float, float, float
     """
     return [
         (
-            round(min(now_s - one.at_s, WINDOW_S), 1),
-            round(now_s - other.at_s, 1),
-            round((other.revision - one.revision) / (other.at_s - one.at_s), 2),
+            round(min(now_s - earlier.at_s, WINDOW_S), 1),
+            round(now_s - later.at_s, 1),
+            round((later.revision - earlier.revision) / (later.at_s - earlier.at_s), 2),
         )
-        for one, other in pairwise(samples)
-        if one.revision is not None and other.revision is not None and now_s - other.at_s < WINDOW_S
+        for earlier, later in pairwise(samples)
+        if earlier.revision is not None and later.revision is not None and now_s - later.at_s < WINDOW_S
     ]
