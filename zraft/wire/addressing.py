@@ -73,9 +73,9 @@ def sent_back_by(socket: Socket) -> int | None:
     """Return the cluster id of the wrong node that `was_sent_back` has lately found at `socket`; else None."""
     if socket not in _sent_back:
         return None
-    cluster_id, endpoint, at = _sent_back[socket]
-    is_present = monotonic() < at + SENT_BACK_S and endpoint == socket.get_string(zmq.LAST_ENDPOINT)
-    return cluster_id if is_present else None
+    cluster_id, endpoint, refused_at = _sent_back[socket]
+    is_current = monotonic() < refused_at + SENT_BACK_S and endpoint == socket.get_string(zmq.LAST_ENDPOINT)
+    return cluster_id if is_current else None
 
 
 def renew_peer(socket: Socket) -> None:
@@ -92,5 +92,7 @@ def boot_id_towards(peer: NodeId, boot_id: int) -> int:
     The routing id of a connection contains the boot id, and a new connection replaces an old one with the same routing
     id. With one boot id for all peers, a connection for n2 that reaches n3 would displace the one that is meant for n3.
     The format that older nodes expect has no other place for the peer's name.
+
+    A boot id is the random number that identifies one run of a process.
     """
     return boot_id ^ zlib.crc32(peer.encode())

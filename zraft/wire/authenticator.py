@@ -47,6 +47,7 @@ class Authenticator:
         self._factory = factory
         self._refused = refused
         self._secrets = factory.keyring.servers
+        """The public keys of the cluster's secrets, which nodes use."""
         self.keys: Keys | None = None
         """Until this is set, the keys of clients cannot be checked."""
         self._numbers = itertools.count(1)
@@ -60,10 +61,12 @@ class Authenticator:
         for _ in range(_QUESTIONS_PER_TURN):
             if not sockets.waits(self.socket):
                 return
+            # The frames of a ZAP request. Its domain is the name of the port, and its credentials are the public key.
             asker, empty, version, sequence, port, address, _, _, *credentials = sockets.receive(self.socket)
             key = as_text(b"".join(credentials))
             status = self._admission(port.decode(), key, address.decode())
-            user = f"{next(self._numbers)} {'' if key in self._secrets else key}"
+            client_key = "" if key in self._secrets else key
+            user = f"{next(self._numbers)} {client_key}"  # The user id, as `user_of` returns it.
             sockets.send(self.socket, [asker, empty, version, sequence, b"%d" % status, b"", user.encode(), b""])
 
     def test(self, port: Socket) -> None:
@@ -73,9 +76,9 @@ class Authenticator:
         stranger = SocketFactory(Keyring(self._stranger, self._secrets[:1], "the self-test"))
         try:
             socket = stranger.open(zmq.SUB if port.type == zmq.XPUB else zmq.DEALER, endpoint, sockets.CONNECTING)
-            outcomes = sockets.monitor(socket, zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_HANDSHAKE_FAILED_AUTH)
+            monitor = sockets.monitor(socket, zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_HANDSHAKE_FAILED_AUTH)
             socket.connect(endpoint)
-            outcome = self._answer_until(outcomes)
+            outcome = self._answer_until(monitor)
             socket.disable_monitor()
         finally:
             stranger.close(0)
@@ -97,6 +100,7 @@ class Authenticator:
         return next((event for event, _ in sockets.reports(outcomes)), None)
 
     def _admission(self, port: str, key: str, address: str) -> int:
+        """Return the ZAP status for a key at a port, and report a refusal unless it is that of the self-test."""
         if key in self._secrets:
             return ACCEPTED
         if key == self._stranger.public:

@@ -13,8 +13,8 @@ A recovered cluster marks messages with its generation (`generations`), in ways 
 
 * Between nodes, the header has version 2, and ``time u64 | id u64`` of the generation before the source. A `Notice`
   proves itself and a `Presence` is meant for other generations, so these two keep version 1.
-* A client that has seen a generation sends ``cluster XOR id`` as the cluster. Every other node takes that for another
-  cluster and answers with a refusal, so the client knows that nothing has happened.
+* A client that has seen a generation sends ``cluster XOR id`` as the cluster. A node of any other generation takes
+  that for another cluster and answers with a refusal, so the client knows that nothing has happened.
 """
 
 import functools
@@ -87,6 +87,7 @@ REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 
 _MAGIC = b"zR"
 _PREFIX = Struct("!2sBBQQ")
+"""The header before the CRC: magic, version, kind, cluster and boot id."""
 _CRC = Struct("!I")
 _GENERATION = Struct("!QQ")
 _SOURCE_AT = _PREFIX.size + _CRC.size
@@ -94,6 +95,7 @@ SOURCE_BYTES_MAX = 64
 _HEADERS_MAX = 4_096
 """Maximum number of cached headers; each client needs about four."""
 _HELLO = 32
+"""The kind of `requests.Hello`."""
 BETWEEN_GENERATIONS = (scriptlease.Notice, Presence)
 """The messages between nodes that name no generation in their header."""
 _ANY_CLUSTER = 0
@@ -136,7 +138,11 @@ def new_boot_id() -> int:
 
 def cluster_of(frames: Sequence[bytes]) -> int | None:
     """Return the cluster that a message names, without checking it; None if it is too short."""
-    return _PREFIX.unpack_from(frames[0])[3] if frames and len(frames[0]) >= _PREFIX.size else None
+    if not frames or len(frames[0]) < _PREFIX.size:
+        return None
+    cluster_id: int
+    _magic, _version, _kind, cluster_id, _boot_id = _PREFIX.unpack_from(frames[0])
+    return cluster_id
 
 
 class Codec:
@@ -173,7 +179,10 @@ class Codec:
 
     def is_presence_of_stranger(self, frames: Sequence[bytes]) -> bool:
         """Return whether these frames are an intact `Presence` of another cluster."""
-        if cluster_of(frames) in (None, self.cluster_id) or _PREFIX.unpack_from(frames[0])[2] != _CODES[Presence]:
+        if cluster_of(frames) in (None, self.cluster_id):
+            return False
+        _magic, _version, kind, _cluster_id, _boot_id = _PREFIX.unpack_from(frames[0])
+        if kind != _CODES[Presence]:
             return False
         try:
             self.of_sender(frames).decode(frames, PEER_KINDS)
@@ -213,22 +222,23 @@ class Codec:
         bytes_max = REPLY_BYTES_MAX if kinds is REPLY_KINDS else FRAME_BYTES_MAX
         if sum(map(len, frames)) > bytes_max:
             raise ProtocolError(f"message over {bytes_max >> 20} MiB")
-        raw = frames[0]
-        parts = (raw[: _PREFIX.size], raw[_SOURCE_AT:])
-        known = self._headers.get(parts)
-        header = known or self._read_header(*parts)
+        header_frame = frames[0]
+        parts = (header_frame[: _PREFIX.size], header_frame[_SOURCE_AT:])
+        cached_header = self._headers.get(parts)
+        header = cached_header or self._read_header(*parts)
         kind = kinds.get(header.kind)
         if kind is None:
             raise ProtocolError(f"kind {header.kind} is not allowed on this socket")
         batch = frames[2] if len(frames) == 3 else None  # noqa: PLR2004
+        # `Commands` must have a third frame, and no other kind may have one.
         if (batch is not None) != (kind is requests.Commands):
             raise ProtocolError(f"kind {header.kind} cannot have {len(frames)} frames")
         crc = zlib.crc32(frames[1], header.crc)
         if batch is not None:
             crc = zlib.crc32(batch, crc)
-        if crc != _CRC.unpack_from(raw, _PREFIX.size)[0]:
+        if crc != _CRC.unpack_from(header_frame, _PREFIX.size)[0]:
             raise ProtocolError("checksum does not match")
-        if known is None:  # Remembered only after the checksum was correct.
+        if cached_header is None:  # Remembered only after the checksum was correct.
             if len(self._headers) >= _HEADERS_MAX:
                 self._headers.clear()
             self._headers[parts] = header

@@ -1,4 +1,9 @@
-"""The messages with which nodes compare their states and report differences; see `replica.divergence.node`."""
+"""The messages with which nodes compare their states and report differences; see `replica.divergence.node`.
+
+The leader compares in two ways. Each node keeps a short *checksum* of its answers to every log entry. And when a
+TICK entry orders it, each node makes a *digest* of the whole state of its machines. The leader collects both with an
+`Inquiry`, and each node answers with a `Report`.
+"""
 
 from typing import Annotated
 
@@ -44,7 +49,8 @@ class Difference(msgspec.Struct, frozen=True):
         what = f"in the {self.seen_in} of the state machine {self.machine}"
         when = f"it began between entries {self.after} and {self.at}"
         if not self.majority:
-            return f"{' | '.join(map(' '.join, self.groups))} have diverged {what}, and no majority agrees; {when}"
+            groups = " | ".join(map(" ".join, self.groups))
+            return f"{groups} have diverged {what}, and no majority agrees; {when}"
         verb = "has diverged" if len(self.nodes) == 1 else "have diverged"
         return f"{' '.join(self.nodes)} {verb} from {' '.join(self.majority)} {what}; {when}"
 

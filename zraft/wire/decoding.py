@@ -15,11 +15,13 @@ import msgspec
 Decoded = TypeVar("Decoded")
 
 _preparing = threading.RLock()
+# Hold the lock during a fork, so that the child never inherits it from another thread.
 os.register_at_fork(before=_preparing.acquire, after_in_parent=_preparing.release, after_in_child=_preparing.release)
 _decoders: dict[object, msgspec.msgpack.Decoder[Any]] = {}
 
 
 def _prepared(annotation: Any) -> msgspec.msgpack.Decoder[Any]:
+    """Return the decoder for a type. Creating it makes msgspec prepare the type, so that happens under the lock."""
     if annotation not in _decoders:
         with _preparing:
             _decoders[annotation] = msgspec.msgpack.Decoder(annotation)

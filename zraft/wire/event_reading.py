@@ -76,11 +76,13 @@ def decoded_in_order(events: Iterable[Event]) -> list[tuple[Event, Body | None]]
     ordered: list[tuple[Event, Body | None]] = []
     for event in events:
         body = body_of(event)
-        place = len(ordered)
+        position = len(ordered)
         at_ms = happened_ms(event, body)
-        while place and at_ms < happened_ms(*ordered[place - 1]) <= event.wall_ms:
-            place -= 1
-        ordered.insert(place, (event, body))
+        # Move a late event back past those that happened after it, but before it was published. An event with a later
+        # time than that shows that the clock was set back, so it is not passed.
+        while position and at_ms < happened_ms(*ordered[position - 1]) <= event.wall_ms:
+            position -= 1
+        ordered.insert(position, (event, body))
     return ordered
 
 

@@ -99,7 +99,7 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     at_ms: int | None = None
     """When this happened, in milliseconds since 1970. A frozen node publishes it later."""
     links: str = ""
-    """The snapshot of `zraft.system.links` that the run follows."""
+    """Where the symbolic links of the job's paths led for this run, as a snapshot of `zraft.system.links`."""
     is_bundled: bool = False
     """Whether the hook is an unchanged sample of zraft."""
     output: str = ""

@@ -172,13 +172,19 @@ class Publisher:
         self._publish(KIND_OF[struct], lambda: data_of(make()), may_record=True)
 
     def _publish(self, kind: str, make: Callable[[], dict[str, Any]], *, may_record: bool) -> None:
+        """Give an event its number, keep it in memory, and record and emit it as needed.
+
+        `make` builds its data. If neither a subscriber nor the event file wants the event, that is put off until
+        `recent` is asked for it.
+        """
         self._seq += 1
-        known = (1, self._cluster, self._node, self._boot_id, self._seq, self._wall_ms(), self.term, self.role, kind)
+        # All fields of the `Event` but its data. The first is the version of the record.
+        head = (1, self._cluster, self._node, self._boot_id, self._seq, self._wall_ms(), self.term, self.role, kind)
         has_audience = self._has_audience(kind)
         if not has_audience and kind not in RECORDED:
-            self._keep(kind, lambda: Event(*known, make()))
+            self._keep(kind, lambda: Event(*head, make()))
             return
-        event = Event(*known, make())
+        event = Event(*head, make())
         public = redacted(event)
         self._keep(kind, lambda: public)
         if kind == "hook":
@@ -193,7 +199,7 @@ class Publisher:
         if count <= 0:
             return []
         source = self._hooks if only_hooks else self._recent
-        kept = [event() for event in (*list(source)[-count:], *self._newest.values())]
+        kept = [make() for make in (*list(source)[-count:], *self._newest.values())]
         return sorted(kept, key=lambda event: event.seq)[-count:]
 
     def _keep(self, kind: str, event: Callable[[], Event]) -> None:

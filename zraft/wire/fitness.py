@@ -23,6 +23,14 @@ must still take over from a leader whose check fails.
 A node with a job is preferred to one without, if its rank is above ``BARRED``. So is a node with floating IPs.
 
 The Raft core sees none of these reasons, only the `Standing` that `standing_of` derives from them.
+
+Terms in `Condition`:
+
+* A node *declines* if it does not want to lead at present.
+* A *failback* returns leadership to a node of higher priority. A node that has lost the job by a fault is on
+  *probation*, and gets no failback until it has recovered.
+* A *cleanup* is the run of the follower or stop hook that undoes a run of the job.
+* In names and messages, "script" means a hook, and "leader script" the job.
 """
 
 from functools import partial
@@ -108,16 +116,20 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """Whether the node has a power-off hook. A node that reports none is never powered off."""
 
 
-def rank_of(node: Condition) -> Rank:
+def rank_of(node: Condition) -> Rank:  # noqa: PLR0911 - a return for each outcome in the table
     """Return the rank of a node, by the module's table."""
     if not node.priority or node.is_drained:
         return Rank.NEVER
     if node.is_unchecked or node.check_failure or node.link_failure:
-        return Rank.BARRED if node.is_check_required or node.declines or node.link_failure else Rank.UNFIT
+        if node.is_check_required or node.declines or node.link_failure:
+            return Rank.BARRED
+        return Rank.UNFIT
     if (node.follower_failure or node.leader_changed_failure) and not node.is_holder:
         if node.is_check_required:
             return Rank.BARRED
-        return Rank.UNFIT if node.leader_changed_failure or node.declines or node.job_failure else Rank.UNCLEAN
+        if node.leader_changed_failure or node.declines or node.job_failure:
+            return Rank.UNFIT
+        return Rank.UNCLEAN
     return Rank.UNFIT if node.declines or node.job_failure else Rank.FIT
 
 
@@ -131,17 +143,20 @@ def standing_of(node: Condition) -> Standing:
     node = msgspec.structs.replace(node, is_drained=False)
     return Standing(
         rank=rank_of(node),
+        # A requested transfer ends the backoff, so the node then counts as if it did not decline.
         rank_on_request=rank_of(msgspec.structs.replace(node, declines=False)) if node.is_backing_off else None,
         is_on_probation=bool(node.probation),
         wants_writes=node.probation == "disk",
         priority=node.priority,
         declines=node.declines,
+        # One point for having a job, and one for having floating IPs.
         equipment=node.has_script + bool(node.has_addresses),
         is_working=node.is_holder,
         is_undecided=node.is_unchecked,
         is_pending=node.is_pending,
         failed_term=max(node.check_failed_term, node.failed_term),
-        # So that transfers work where the follower hook fails on all nodes.
+        # A leader whose own follower hook fails may transfer to a node with the same fault. Otherwise no transfer
+        # would work where that hook fails on all nodes.
         floor=Rank.UNCLEAN if node.follower_failure else Rank.FIT,
     )
 
@@ -175,12 +190,14 @@ def with_condition(
         why = "drained"
     else:
         why = "health check fails" if own.check_failure else why_not_fit(own)
+    # A leader logs this reason when it hands over. With priority 0 it is empty, and the log then names the priority.
+    why = (why or lack_of(own)) if own.priority or own.declines else ""
     return msgspec.structs.replace(
         policy,
         standing=standing_of(own),
         report=msgspec.to_builtins(own),
         judge=partial(_judge, own),
-        why=(why or lack_of(own)) if own.priority or own.declines else "",
+        why=why,
         excluded=drained,
     )
 
@@ -191,17 +208,23 @@ def lack_of(node: Condition) -> str:
 
 
 def fault_of(node: Condition, *, is_terse: bool = False) -> str:
-    """Return which link, checks and role hooks fail on a node, as text; empty if none does.
+    """Return which network link, checks and role hooks fail on a node, as text; empty if none does.
 
     With `is_terse`, the text does not begin with "its".
     """
-    faults = [f"it cannot hold its floating IP: {node.link_failure}"] if node.link_failure else []
-    faults += [f"it cannot start the job: {node.job_failure}"] if node.job_failure else []
-    hook_faults = ["health check has not passed yet"] if node.is_unchecked else []
-    hook_faults += [f"health check fails: {node.check_failure}"] if node.check_failure else []
+    faults = []
+    if node.link_failure:
+        faults.append(f"it cannot hold its floating IP: {node.link_failure}")
+    if node.job_failure:
+        faults.append(f"it cannot start the job: {node.job_failure}")
+    hook_faults = []
+    if node.is_unchecked:
+        hook_faults.append("health check has not passed yet")
+    if node.check_failure:
+        hook_faults.append(f"health check fails: {node.check_failure}")
     if not node.is_holder:
-        scripts = {"follower": node.follower_failure, "leader_changed": node.leader_changed_failure}
-        hook_faults += [f"{event} script has failed ({how})" for event, how in scripts.items() if how]
+        failures = {"follower": node.follower_failure, "leader_changed": node.leader_changed_failure}
+        hook_faults += [f"{event} script has failed ({how})" for event, how in failures.items() if how]
     for fault in hook_faults:
         faults.append(fault if is_terse and not faults else f"its {fault}")
     return ", and ".join(faults)
@@ -210,7 +233,8 @@ def fault_of(node: Condition, *, is_terse: bool = False) -> str:
 def trouble_of(node: Condition, *, is_terse: bool = False) -> str:
     """Return the faults that need attention.
 
-    Those of a tie-breaker or a drained node do not. Neither does a failing `only_one` check on a standby.
+    Those of a node that never runs the job (priority 0, or drained) do not. Neither does a failing check on a standby,
+    if that check can pass on only one host at a time (`only_one`).
     """
     if node.is_check_only_one and not node.is_holder:
         node = msgspec.structs.replace(node, is_unchecked=False, check_failure="")

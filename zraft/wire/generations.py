@@ -3,6 +3,10 @@
 Each ``zraft cluster recover`` begins a *generation*. The nodes of one generation are a *side*. All sides have the same
 cluster id and secret, but their logs have diverged and must never mix. A side *serves* while it has a leader. A node
 that *stays out* takes no part in its cluster, because another side has served.
+
+A side that serves is a *rival* of every other side. Each data directory has a `Mark`, which is a small file with its
+generation and the rivals that the node has seen. Nodes of different sides learn of each other by `Presence`
+messages.
 """
 
 from collections.abc import Iterable
@@ -107,7 +111,8 @@ class Side(msgspec.Struct, frozen=True):
 
     def is_fork_of(self, other: "Side") -> bool:
         """Return whether two sides have different leaders in one term of one generation."""
-        return self.generation == other.generation and self.term == other.term != 0 and self.leader != other.leader
+        is_same_term = self.term == other.term and self.term != 0  # Older versions report no term.
+        return self.generation == other.generation and is_same_term and self.leader != other.leader
 
     def is_related(self, disk_ids: Iterable[str]) -> bool:
         """Return whether another cluster shares a data directory with this side. Otherwise it is a stranger."""
@@ -124,10 +129,11 @@ class Presence(msgspec.Struct, frozen=True, array_like=True):
     hosts: tuple[MemberHost, ...] = ()
     """The members of its side."""
     former: tuple[MemberHost, ...] = ()
-    """See `Mark.former`."""
+    """The members of earlier generations."""
     has_had_leader: bool = False
     """Whether the sender has had a leader since its start."""
     stays_out: bool = False
+    """Whether the sender takes no part in its cluster, because another side has served."""
     asks: bool = False
     """Whether the receiver should answer with its own `Presence`."""
 
@@ -141,6 +147,7 @@ class NewestSeen(msgspec.Struct):
     @property
     def generation(self) -> Generation:
         """The newest generation seen."""
+        # A copy, since another thread may add to the set meanwhile.
         return max(self.seen.copy()) if self.seen else ORIGINAL
 
     def accepts(self, generation: Generation) -> bool:

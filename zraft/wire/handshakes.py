@@ -51,15 +51,24 @@ troubles: dict[str, str] = {}
 
 def failures() -> list[str]:
     """Return a note for each reason for which nodes do not let this process in."""
-    known = dict(troubles)
-    return [
-        f"note: the node at {', '.join(sorted(at for at in known if known[at] == why))} {why}"
-        for why in sorted({*known.values()})
-    ]
+    known = dict(troubles)  # A copy, since other threads may change it.
+    notes = []
+    for why in sorted({*known.values()}):
+        endpoints = sorted(endpoint for endpoint in known if known[endpoint] == why)
+        notes.append(f"note: the node at {', '.join(endpoints)} {why}")
+    return notes
 
 
 class Handshakes:
-    """Tracks the failed handshakes of one connecting socket. `keyring` is None if the socket is not encrypted."""
+    """Tracks the failed handshakes of one connecting socket. `keyring` is None if the socket is not encrypted.
+
+    The owner of the socket reports each of its events: `began`, `succeeded`, `failed` or `disconnected`. A failure
+    schedules the next attempt, which `renew` makes, with the next of the cluster's keys if that may help.
+
+    Once the reason of a failure is known, it is the `trouble`. If it lasts for `NOTED_S`, it goes into the module's
+    `troubles`, and after `REFUSED_S` it is a `refusal`. A success forgets all that, and so does a pause of
+    `FORGOTTEN_S`.
+    """
 
     def __init__(self, socket: Socket, endpoint: str, keyring: Keyring | None) -> None:
         self._socket = socket
@@ -76,6 +85,7 @@ class Handshakes:
         self._due_at = inf
         """When to reconnect next."""
         self._failed_at = -inf
+        """When a handshake last failed, for whatever reason."""
         self._why = ""
         """The newest reason for a failure."""
         self._confirmed_at = -inf
@@ -83,6 +93,7 @@ class Handshakes:
         self._since: dict[str, float] = {}
         """When each reason was seen first."""
         self._probe: _Probe | None = None
+        """A connection in plain text that finds out why the other end closes without a reason."""
         self._is_pending = False
         """Whether a handshake has begun, and libzmq has not reported its outcome."""
 
@@ -100,7 +111,9 @@ class Handshakes:
     def refusal(self) -> str:
         """The `trouble`, if it has lasted for `REFUSED_S` and waiting will not help; else empty."""
         why = self.trouble
-        return why if why not in ("", NO_MAJORITY) and self._confirmed_at >= self._since[why] + REFUSED_S else ""
+        if why not in ("", NO_MAJORITY) and self._confirmed_at >= self._since[why] + REFUSED_S:
+            return why
+        return ""
 
     @property
     def lacks_majority(self) -> bool:
@@ -119,7 +132,7 @@ class Handshakes:
         self._failed_at = -inf
 
     def failed(self, event: int, value: int) -> None:
-        """Note one of the `FAILURES`."""
+        """Note one of the `FAILURES`, and schedule the next attempt. `value` is the ZAP status, or the error code."""
         self._is_pending = False
         if not self.is_failing:
             self._forget()
@@ -127,6 +140,7 @@ class Handshakes:
         if event == _CLOSED and self.keyring is None:
             self._confirmed_at = now  # An encrypted port often just closes, before the mismatch is reported.
             return  # libzmq tries again.
+        # Only a server that has the key which we tried gets as far as refusing ours.
         self._is_right_server = event == _REFUSED
         if why := self._reason(event, value):
             self._since.setdefault(why, now)
@@ -134,7 +148,8 @@ class Handshakes:
             self._confirmed_at = now
             if now >= self._since[why] + NOTED_S:
                 troubles[self._endpoint] = why
-        self._due_at = min(self._due_at, now + min(RENEW_S * (2**self._attempts - 1) / 2, PAUSE_MAX_S))
+        pause_s = min(RENEW_S * (2**self._attempts - 1) / 2, PAUSE_MAX_S)  # 0 before the first retry.
+        self._due_at = min(self._due_at, now + pause_s)
 
     def disconnected(self) -> None:
         """Note that a connection has ended. If its handshake had no outcome, that is a protocol error."""
@@ -146,7 +161,7 @@ class Handshakes:
         if monotonic() < self._due_at:
             return False
         self._due_at = inf
-        self._attempts = min(self._attempts + 1, 10)
+        self._attempts = min(self._attempts + 1, 10)  # The pause has long reached its maximum by then.
         if self.keyring is not None:
             self._take_next_keys(self.keyring)
         names.reconnect(self._socket)
@@ -180,7 +195,8 @@ class Handshakes:
             return NEEDS_KEY if self.keyring is None else NOT_ENCRYPTED
         assert self.keyring is not None, "it has no reason in plain text"
         self._unexplained_closes += 1
-        if self._probe is None and min(self._unexplained_closes - 1, self._attempts) >= len(self.keyring.servers):
+        has_tried_all_keys = min(self._unexplained_closes - 1, self._attempts) >= len(self.keyring.servers)
+        if self._probe is None and has_tried_all_keys:
             self._probe = _Probe(self._socket)
         return "" if self._probe is None else self._probe.finding()
 
@@ -188,8 +204,13 @@ class Handshakes:
         """Set the keys for the next attempt. Try the next key of the cluster, unless the current one was right."""
         keyring.read_again()
         servers = keyring.servers
-        at = servers.index(self._server) + (not self._is_right_server) if self._server in servers else 0
-        self._server = servers[at % len(servers)]
+        if self._server not in servers:
+            index = 0
+        elif self._is_right_server:
+            index = servers.index(self._server)
+        else:
+            index = servers.index(self._server) + 1
+        self._server = servers[index % len(servers)]
         own = keyring.pair_for(self._server)
         self._socket.set(zmq.CURVE_SERVERKEY, as_bytes(self._server))
         self._socket.set(zmq.CURVE_PUBLICKEY, as_bytes(own.public))

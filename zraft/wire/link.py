@@ -3,6 +3,9 @@
 A channel also tells a broken connection, a silent node and a slow network apart. ZeroMQ says nothing of a message
 until all of it has arrived, which takes many seconds on a slow network. The kernel counts the bytes, so a
 `ConnectionWatch` asks it.
+
+ZeroMQ tells of connections by events on a *monitor* socket, which are called *reports* here. A *generation* of the
+cluster begins with each recovery; once a client has seen one, it accepts no reply from an older one.
 """
 
 import itertools
@@ -42,7 +45,7 @@ It exceeds the handshake of ZeroMQ, and the pings of a node before 0.13, which g
 
 
 class Traffic(NamedTuple):
-    """What the kernel knows about a TCP connection."""
+    """What the kernel knows about a TCP connection. The defaults stand for none: its times mean "never"."""
 
     packets_in_flight: int = 0
     since_data_ms: int = 1 << 32
@@ -72,12 +75,14 @@ class ConnectionWatch:
         self.absent_since: float | None = monotonic()
         """Since when it is known that there is no connection; None if there is one."""
         self._has_broken = False
+        """Whether a connection has broken since the last `take_reports`."""
         self._descriptor: int | None = None
         """The file descriptor of the current TCP connection; it belongs to ZeroMQ."""
         self._before = Traffic()
         """The traffic at the last call of `is_transferring`."""
         self._was_sending = False
-        on_tcp = zmq.EVENT_CONNECTED | handshakes.FAILURES if sockets.is_tcp(endpoint) else 0
+        """Whether a long message was being sent at that call."""
+        on_tcp = (zmq.EVENT_CONNECTED | handshakes.FAILURES) if sockets.is_tcp(endpoint) else 0
         self.monitor = sockets.monitor(socket, zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | on_tcp)
         """Readable when `take_reports` has something to do."""
 
@@ -90,19 +95,20 @@ class ConnectionWatch:
 
     def read_reports(self) -> None:
         """Bring `handshakes` and `absent_since` up to date."""
-        for kind, descriptor in sockets.reports(self.monitor):
+        # The value is the file descriptor of the connection, or for a failure its code.
+        for kind, value in sockets.reports(self.monitor):
             if kind == zmq.EVENT_HANDSHAKE_SUCCEEDED:
                 self._connected()
                 continue
             if kind & handshakes.FAILURES:
-                self.failures.failed(kind, descriptor)
+                self.failures.failed(kind, value)
                 continue
             if kind == zmq.EVENT_DISCONNECTED:
                 self.failures.disconnected()
                 self._broken()
             elif kind == zmq.EVENT_CONNECTED:
                 self.failures.began()
-            self._descriptor = descriptor if kind == zmq.EVENT_CONNECTED else None
+            self._descriptor = value if kind == zmq.EVENT_CONNECTED else None
             self._before = Traffic()
 
     def renew(self) -> bool:
@@ -135,16 +141,20 @@ class ConnectionWatch:
         before = self._before
         now = self.traffic()
         recent_ms = ROUND_TRIP_MAX_S * 1_000
-        receives = now.bytes_received - before.bytes_received > _LONG_BYTES and now.since_data_ms < recent_ms
+        is_receiving = now.bytes_received - before.bytes_received > _LONG_BYTES and now.since_data_ms < recent_ms
         has_sent = now.bytes_delivered - before.bytes_delivered > _LONG_BYTES
-        sends = has_sent and now.packets_in_flight > 0 and now.since_acknowledgement_ms < recent_ms
-        has_just_finished = has_sent and self._was_sending  # The node needs its usual time from then on.
+        is_sending = has_sent and now.packets_in_flight > 0 and now.since_acknowledgement_ms < recent_ms
+        # A request that has only just arrived counts too, because the node needs its usual time to answer from then on.
+        has_just_finished = has_sent and self._was_sending
         self._before = now
-        self._was_sending = sends
-        return receives or sends or has_just_finished
+        self._was_sending = is_sending
+        return is_receiving or is_sending or has_just_finished
 
     def delay_replacement(self, delays: bool) -> None:
-        """With `delays`, give the current connection the long timeout of `sockets.ON_TCP`; else restore its own."""
+        """Set how long data may stay unacknowledged before the current connection is replaced.
+
+        With `delays`, that is the long timeout of `sockets.ON_TCP`; otherwise it is the socket's own.
+        """
         from zraft.system.traffic import set_user_timeout  # noqa: PLC0415 - as in `traffic`
 
         if self._descriptor is not None:
@@ -197,7 +207,11 @@ class Connector(SocketFactory):
     def accepts(self, reply: Reply) -> bool:
         """Note the generation of a reply; return False if a newer one has answered before."""
         newest = self.newest
-        return newest is None or not (reply.generation or newest.seen) or newest.accepts(reply.generation or ORIGINAL)
+        if newest is None:
+            return True
+        if not reply.generation and not newest.seen:  # The usual case: the cluster was never recovered.
+            return True
+        return newest.accepts(reply.generation or ORIGINAL)
 
 
 class Channel(ConnectionWatch):
@@ -206,6 +220,9 @@ class Channel(ConnectionWatch):
     An invalid `endpoint` raises `zmq.ZMQError`. `addressee` is the node that must get the requests; None for any node
     of the cluster. With `queues`, requests wait in the socket for a connection. Otherwise nothing piles up for a
     stopped node, and a failed `send` has certainly sent nothing. `options` are further ones for the socket.
+
+    A reply from the wrong node, cluster or generation is a `mistake`. The channel then waits for the replies to its
+    other requests, and replaces the connection. It sends nothing until the new connection is ready.
     """
 
     def __init__(
@@ -255,7 +272,8 @@ class Channel(ConnectionWatch):
         except zmq.Again:
             names.renew(self.socket)
             self.renew()
-            if self._queued is None or not self.failures.is_failing:  # Otherwise it waits for the next attempt.
+            # If the channel queues and a handshake has failed, the request is kept below, and `renew` sends it.
+            if self._queued is None or not self.failures.is_failing:
                 return None
         if self.failures.is_failing and self._queued is None:
             self.read_reports()  # The send has succeeded, so the handshakes no longer fail.
@@ -294,7 +312,7 @@ class Channel(ConnectionWatch):
     @property
     def obstacle(self) -> str:
         """Why there is no connection, if that is known."""
-        return self.missing_address or (self.failures.trouble and f"it {self.failures.trouble}")
+        return self.missing_address or (f"it {self.failures.trouble}" if self.failures.trouble else "")
 
     @property
     def is_foreign(self) -> bool:
@@ -313,21 +331,21 @@ class Channel(ConnectionWatch):
         The refusal of a wrong node is returned all the same, so that the caller knows that nothing has happened.
         """
         frames = sockets.receive(self.socket)
-        own = self._connector.codec
+        own_codec = self._connector.codec
         self._unanswered -= 1
-        codec = own.of_sender(frames)
+        sender_codec = own_codec.of_sender(frames)
         try:
-            received = codec.decode(frames, REPLY_KINDS)
+            received = sender_codec.decode(frames, REPLY_KINDS)
         except ProtocolError as error:
             self.mistake = error
             return None
         source = received.source
         self.boot_id = received.boot_id
         reply = received.message
-        self.cluster_id = codec.cluster_id
+        self.cluster_id = sender_codec.cluster_id
         self.mistake = None
-        if own.cluster_id not in (0, codec.cluster_id):
-            mistake: ProtocolError = OtherCluster(codec.cluster_id)
+        if own_codec.cluster_id not in (0, sender_codec.cluster_id):  # A client with the id 0 accepts any cluster.
+            mistake: ProtocolError = OtherCluster(sender_codec.cluster_id)
         elif self._addressee is not None and source != self._addressee:
             mistake = Misdirected(source)
             misled[self._addressee] = source
@@ -337,13 +355,16 @@ class Channel(ConnectionWatch):
             if reply.message:
                 splitbrain.note(reply.message)
             return cast("Reply", reply)
-        self.read_reports()  # Those of earlier connections must not clear the mistake later.
+        # Read the reports now: one that an earlier connection has broken would clear the mistake later.
+        self.read_reports()
         self.mistake = mistake
         if self._unanswered <= 0 and names.connect_again(self.socket):
             self.absent_since = monotonic()
             self._is_moving = True
             self._unanswered = 0
-        return Reply(reply.id, Outcome.REFUSED, message=str(mistake)) if reply.outcome == Outcome.REFUSED else None
+        if reply.outcome == Outcome.REFUSED:
+            return Reply(reply.id, Outcome.REFUSED, message=str(mistake))
+        return None
 
     def replies(self) -> Iterator[Reply]:
         """Read all messages that wait, and yield those without a mistake."""
@@ -385,6 +406,7 @@ def may_be_refused(watches: Collection[ConnectionWatch]) -> bool:
 
 
 def _wait_for_handshakes(watches: Collection[ConnectionWatch]) -> None:
+    """Retry failed handshakes until one succeeds, or a refusal is certain; for at most `FIRST_ANSWER_MAX_S`."""
     until = monotonic() + FIRST_ANSWER_MAX_S
     while may_be_refused(watches) and monotonic() < until and not any(each.failures.refusal for each in watches):
         readable([each.monitor for each in watches], handshakes.RENEW_S)
@@ -407,9 +429,11 @@ def check_cluster(channels: Collection[Channel], *, waits: bool = False) -> None
         each.read_reports()
     foreign = [each.endpoint for each in channels if each.is_foreign]
     absences = [each.absent_since for each in channels if not each.is_foreign]
-    if not foreign or None in absences:
+    if not foreign or None in absences:  # None stands for a channel that is connected to the right cluster.
         return
-    left_s = max(filter(None, absences), default=-ABSENT_S) + ABSENT_S - monotonic()
+    # If all channels are foreign, the default leaves no time to wait.
+    last_lost_at = max(filter(None, absences), default=-ABSENT_S)
+    left_s = last_lost_at + ABSENT_S - monotonic()
     if left_s <= 0:
         raise ClusterReplaced(
             f"the nodes at {', '.join(foreign)} belong to another cluster now: if it was restored or replaced, open a"

@@ -37,4 +37,5 @@ def may_be_clone(message: object) -> bool:
 
     A node that does not know such a sender must not answer it at the address that it claims.
     """
+    # A Raft message may have the flag `is_displaced`: its sender's log lists the sender at another address.
     return isinstance(message, AddressClaim | AddressAnswer) or getattr(message, "is_displaced", False)

@@ -9,6 +9,10 @@ answers. A `Finder` asks for it.
 
 Behind NAT, a host may not reach its own node at its endpoint. So a socket takes the endpoint's entry in `shortcuts`, as
 soon as a process listens there.
+
+The state is kept for the whole process, in the tables in the middle of this module. `_hosts` has what is known about
+each name, and `_connections` what each socket with a host name is connected to. `connect` enters a socket there. Its
+owner then calls `renew` often, which moves the socket to another address when that is needed.
 """
 
 import os
@@ -73,7 +77,9 @@ class _Host:
         self.was_awaited = False
         """Whether `wait_for_most` has waited for it."""
         self._began_at = 0.0
+        """When the newest look-up began."""
         self._again_at = 0.0
+        """When the next one may begin."""
 
     @property
     def complaint(self) -> str:
@@ -83,6 +89,7 @@ class _Host:
     def look_up(self, port: str, wait_s: float = 0.0) -> None:
         """Start a look-up, unless one runs or has just ended; wait for its end until `wait_s` after its start."""
         now = monotonic()
+        # `setdefault` is atomic, so of several threads only one finds its own claim, and starts the look-up.
         claim = object()
         if now >= self._again_at and _running.setdefault(self, claim) is claim:
             self._began_at = now
@@ -95,6 +102,7 @@ class _Host:
             _wait_for(lambda: self not in _running, self._began_at + wait_s - now)
 
     def _run(self, port: str) -> None:
+        """Look the name up, in a thread of its own. Of several addresses, put one first that accepts connections."""
         try:
             self.addresses = _preferring(self.addresses[:1], look_up(self.name))
             if len(self.addresses) > 1:
@@ -105,6 +113,7 @@ class _Host:
             self._ended()
 
     def _ended(self) -> None:
+        """Note the end of a look-up, and wake the threads that wait for one."""
         self._again_at = monotonic() + AGAIN_S
         self.is_new = False
         _running.pop(self, None)
@@ -135,7 +144,11 @@ class _Member(_Host):
 
 
 def _host(name: str) -> _Host:
-    return _hosts.get(name) or _hosts.setdefault(name, (_Member if "@" in name else _Host)(name))
+    """Return the one `_Host` of a name, and create it if the name is new."""
+    if name in _hosts:
+        return _hosts[name]
+    host = _Member(name) if "@" in name else _Host(name)
+    return _hosts.setdefault(name, host)  # Another thread may have been quicker.
 
 
 def _wait_for(is_true: Callable[[], bool], within_s: float) -> None:
@@ -235,8 +248,9 @@ def look_up(name: str) -> tuple[str, ...]:
         found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except UnicodeError:
         raise socket.gaierror(socket.EAI_NONAME, "it is no valid host name") from None
-    ordered = sorted(found, key=lambda each: each[0] != socket.AF_INET)
-    return tuple(dict.fromkeys(str(each[4][0]) for each in ordered))
+    ipv4 = [str(address[0]) for family, _, _, _, address in found if family == socket.AF_INET]
+    others = [str(address[0]) for family, _, _, _, address in found if family != socket.AF_INET]
+    return tuple(dict.fromkeys(ipv4 + others))  # Without duplicates.
 
 
 def host_name(endpoint: str) -> str | None:
@@ -257,7 +271,9 @@ def address_in(endpoint: str) -> str | None:
 
 def with_address(endpoint: str, address: str) -> str:
     """Return a tcp endpoint with another host."""
-    return f"tcp://{f'[{address}]' if ':' in address else address}:{endpoint.rpartition(':')[2]}"
+    host = f"[{address}]" if ":" in address else address
+    _, _, port = endpoint.rpartition(":")
+    return f"tcp://{host}:{port}"
 
 
 def endpoint_of(node: str, name: str, port: int) -> str:
@@ -275,7 +291,8 @@ def place(node: str, name: str, addresses: Collection[str], finder: Finder) -> N
     host = _host(f"{node}@{name}")
     assert isinstance(host, _Member), "its name says so"
     host.found_by = finders[name] = finder
-    host.addresses = tuple(dict.fromkeys([*(each for each in host.addresses if each in addresses), *addresses]))
+    still_valid = [each for each in host.addresses if each in addresses]
+    host.addresses = tuple(dict.fromkeys([*still_valid, *addresses]))
 
 
 def present(endpoint: str) -> str:
@@ -306,7 +323,8 @@ def wait_for_most(endpoints: Collection[str]) -> None:
         return all(host.was_awaited or not host.is_new for host in hosts)
 
     def are_most_known() -> bool:
-        return 2 * sum(host.is_new or not host.addresses for host in hosts) < len(endpoints)
+        unknown = [host for host in hosts if host.is_new or not host.addresses]
+        return 2 * len(unknown) < len(endpoints)
 
     _wait_for(lambda: is_over() or are_most_known(), SLOW_ANSWER_S)
     _wait_for(is_over, LAST_ANSWERS_S)
@@ -403,6 +421,7 @@ def connect_again(socket: "zmq.Socket[bytes]") -> bool:
         wrong = [
             address for address in host.addresses if with_address(f":{connection.port}", address) == connection.endpoint
         ]
+        # Move the address that has led to the wrong node to the end.
         host.addresses = _preferring({*host.addresses} - {*wrong}, host.addresses)
         host.look_up(connection.port)
     _mistaken.setdefault(socket, monotonic() + MISTAKEN_S)
@@ -421,7 +440,12 @@ def try_another(socket: "zmq.Socket[bytes]") -> None:
 def renew(socket: "zmq.Socket[bytes]") -> None:
     """Connect a socket to the present address of its host, if that has a name.
 
-    To be called often; it seldom has to do anything.
+    To be called often; it seldom has to do anything. The steps are:
+
+    1. Follow a socket file that has moved, or take a shortcut that has become available.
+    2. Replace a connection that has reached the wrong node, once `MISTAKEN_S` has passed.
+    3. Every `AGAIN_S`, and when the addresses of the host change: look the name up again if there is no connection,
+       and move to the host's first address, unless the present one is connected and still among its addresses.
     """
     if socket in _awaiting_file:
         _follow_file(socket)
@@ -434,18 +458,18 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
     if connection is None:
         return
     host = connection.host
-    before = connection.endpoint
-    if before and host.addresses == connection.addresses and monotonic() < connection.renew_at:
+    current = connection.endpoint
+    if current and host.addresses == connection.addresses and monotonic() < connection.renew_at:
         return
     connection.renew_at = monotonic() + AGAIN_S
     connection.addresses = host.addresses
-    is_connected = before is not None and int(socket.get(zmq.EVENTS)) & int(zmq.POLLOUT)
+    is_connected = current is not None and int(socket.get(zmq.EVENTS)) & int(zmq.POLLOUT)
     if not is_connected:
         host.look_up(connection.port)
     endpoints = _endpoints(connection)
-    first = next(iter(endpoints), None)
-    if before != first and not (is_connected and before in endpoints):
-        _move(socket, first)
+    preferred = next(iter(endpoints), None)
+    if current != preferred and not (is_connected and current in endpoints):
+        _move(socket, preferred)
 
 
 def reconnect(socket: "zmq.Socket[bytes]") -> None:
@@ -456,10 +480,11 @@ def reconnect(socket: "zmq.Socket[bytes]") -> None:
 def _move(socket: "zmq.Socket[bytes]", endpoint: str | None) -> None:
     """End the connection of a socket, if it has one, and connect it to an endpoint with an address, if there is one."""
     connection = _connections.get(socket)
-    if before := (socket.get_string(zmq.LAST_ENDPOINT) if connection is None else connection.endpoint):
+    before = socket.get_string(zmq.LAST_ENDPOINT) if connection is None else connection.endpoint
+    if before:
         if socket.get(zmq.TYPE) == zmq.SUB:
-            # A poll makes it read the first frame ahead. libzmq would drop the others, miss them, and
-            # abort the process.
+            # A poll makes a SUB socket read the first frame of a message ahead. At the disconnect libzmq would drop the
+            # other frames, miss them later, and abort the process. So that message is taken out first.
             with suppress(zmq.Again):
                 socket.recv_multipart(zmq.NOBLOCK)
         socket.disconnect(before)

@@ -58,7 +58,8 @@ def readiness_of(run: Evidence) -> tuple[Readiness, str]:
         "it has only just started": run.lasted_ms < READY_AFTER_MS and not run.has_succeeded,
     }
     why = next((text for text, applies in lacks.items() if applies), "")
-    return Readiness.STARTING if why else Readiness.READY, why
+    readiness = Readiness.STARTING if why else Readiness.READY
+    return readiness, why
 
 
 class Course(NamedTuple):
@@ -76,7 +77,11 @@ class Course(NamedTuple):
     """The last time at which the run was ready; None if it never was."""
     has_succeeded: bool = False
     is_excused: bool = False
-    """Whether a failure is no crash: the job asks for another run, or an `only_one` check has moved on."""
+    """Whether a failure is no crash.
+
+    That is so if the job asks for another run, or if its check passes on one host at a time (`only_one`), and has moved
+    on to another.
+    """
 
 
 class Crashes(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -96,13 +101,19 @@ class Crashes(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return max(READY_AFTER_MS, 2 * self.longest_ms)
 
     def after(self, run: Course) -> "Crashes":
-        """Return the streak of crashes including `run`, as if that run ended now."""
+        """Return the streak of crashes including `run`, as if that run ended now.
+
+        A short, failed run extends the streak. A run that was ready, or has failed only after a long time, ends it.
+        A crash loop is harder to end: the run must have succeeded, or have stayed ready until `outlasted_ms`.
+        """
         ready_ms = run.ready_until_ms
         streak = self
         if ready_ms is not None and (run.has_succeeded or (self.is_loop and ready_ms >= self.outlasted_ms)):
             streak = Crashes()
         if run.readiness is Readiness.FAILED and run.lasted_ms < LOOP_RUN_MS:
-            return streak if run.is_excused else Crashes(streak.count + 1, max(streak.longest_ms, run.lasted_ms))
+            if run.is_excused:
+                return streak
+            return Crashes(streak.count + 1, max(streak.longest_ms, run.lasted_ms))
         breaks_streak = ready_ms is not None or run.readiness is Readiness.FAILED
         return Crashes() if breaks_streak and not streak.is_loop else streak
 

@@ -3,6 +3,14 @@
 A request is sent as ``[header, body]``, or as ``[header, body, batch]`` for commands. The client encodes the batch
 once. From then on it is opaque bytes: it becomes the `data` of one log entry unchanged, and each node decodes it once,
 when it applies the entry. Every answer is a `Reply` with the `id` of its request.
+
+Terms that the fields use:
+
+* "Thesis" is Ongaro's dissertation on Raft, and "paper" the Raft paper.
+* The *feature level* is the version of the protocol that all members know.
+* "The secret" is the cluster's own key, which may do everything. Other keys belong to clients.
+* A *replica* is one of several identically configured nodes that find each other by one DNS name.
+* Each recovery of a cluster begins a *generation*, whose nodes are a *side*. A side *serves* while it has a leader.
 """
 
 from enum import IntEnum, StrEnum
@@ -775,4 +783,6 @@ def check_allowed(reply: Reply) -> None:
 
 def denial(reply: Reply) -> errors.AccessDenied:
     """Return the error for a reply whose outcome is DENIED."""
-    return (errors.KeyRefused if reply.message == REVOKED else errors.AccessDenied)(reply.message)
+    if reply.message == REVOKED:
+        return errors.KeyRefused(reply.message)
+    return errors.AccessDenied(reply.message)

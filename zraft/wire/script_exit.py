@@ -1,6 +1,8 @@
 """How a run of a hook has ended, and the one rule for whether it has failed. No I/O.
 
 Status, history, log level, monitor, page and metrics all start from `ScriptExit.result`, so they cannot disagree.
+
+The *guard* is the process that runs the hooks of a node, and a *keeper* is the process that watches over one run.
 """
 
 from enum import Enum, StrEnum, auto

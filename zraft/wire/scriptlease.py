@@ -7,6 +7,9 @@ A `ScriptLease` entry in the log records that a leader has acquired the lease fo
 lease has ended. For that, the node draws two secrets, and the log entry contains their SHA-256 hashes. The guard
 reveals the first secret when no process of the job is left, and the second when the node's own process has ended
 too. So every node can check a notice against the log, no other node can forge one, and a repeated notice does no harm.
+
+A lease is *unbounded* if hooks were paused during its term: its job then has no deadline, and only a notice proves
+its end. In released names, "office" means the script lease.
 """
 
 from enum import StrEnum, auto
@@ -326,7 +329,8 @@ class LeaseState(msgspec.Struct):
 
     def keep_drains_of(self, members: tuple[NodeId, ...]) -> None:
         """Forget the drains of removed nodes, so that a new node of the same name is not drained."""
-        self.drained = tuple(node for node in self.drained or () if node in members) or msgspec.UNSET
+        drained = self.drained or ()  # UNSET is false.
+        self.drained = tuple(node for node in drained if node in members) or msgspec.UNSET
 
     def is_held_by(self, node: NodeId, term: Term) -> bool:
         """Return whether the last lease is that of `node` in `term`."""
@@ -348,18 +352,25 @@ class LeaseState(msgspec.Struct):
                 return False  # No correct leader writes this.
             is_same_lease = self.held is not None and self.is_held_by(change.node, change.term)
             since_ms = self.held.since_ms if self.held is not None and is_same_lease else time_ms
-            # A lease acquired during a pause runs no job until hooks are resumed, and then has a time limit.
-            # A new lease during a stop is void, and must not hide the earlier lease holder (step 8 of the guarantee).
+            # A new lease during a stop is void. It must not hide the earlier lease holder, whose job the stop has to
+            # see ended (step 8 in `hooks.deciding.guarantee`).
             if is_same_lease or not self.is_stopped:
-                self.held = HeldLease(change, since_ms, self.paused and is_same_lease)
+                # A new lease during a pause runs no job until hooks are resumed, and then has a time limit.
+                is_unbounded = self.paused and is_same_lease
+                self.held = HeldLease(change, since_ms, is_unbounded)
         elif isinstance(change, Drain):
-            others = {*(self.drained or ())} - {change.node}
-            self.drained = tuple(sorted(others | {change.node} if change.is_drained else others)) or msgspec.UNSET
+            drained = set(self.drained or ())
+            if change.is_drained:
+                drained.add(change.node)
+            else:
+                drained.discard(change.node)
+            self.drained = tuple(sorted(drained)) or msgspec.UNSET
         elif isinstance(change, Stop | StopProved | Start):
             self._change_stop(change)
-        else:
+        else:  # A `Pause`.
             if change.paused and not self.paused and self.held is not None and self.held.lease.term == term:
-                # An older lease ends as usual: its node may have failed, and with it the only proof of the end.
+                # Only the lease of the present term loses its deadline. An older lease ends as usual: its node may have
+                # failed, and with it the only proof of the end.
                 self.held = self.held._replace(unbounded=True)
             self.paused = change.paused
         self.changes += 1
@@ -370,6 +381,7 @@ class LeaseState(msgspec.Struct):
         if isinstance(change, Start):
             self.stop = msgspec.UNSET
         elif isinstance(change, Stop) and standing is None:
+            # The count of changes serves as the number of the stop.
             self.stop = StandingStop(self.changes, change)
         elif isinstance(change, StopProved) and standing is not None and standing.number == change.number:
             self.stop = msgspec.structs.replace(standing, is_proved=True)

@@ -2,6 +2,9 @@
 
 The nodes of one generation form a *side* (see `generations`), which *serves* while it has a leader. Two sides are
 *related* if they stem from the same cluster. Terms, indexes and members of two sides must not be compared.
+
+A *rival* is another related side that a node has seen serving. A *fork* is a split within one generation: two
+leaders in the same term. A node *stays out* if it takes no part in its cluster, because another side has served.
 """
 
 from collections.abc import Iterable, Mapping
@@ -18,7 +21,8 @@ def side_of(status: Status) -> Side:
     if status.side is not None:
         return status.side
     is_heard = status.role == Role.LEADER or status.election_timer_ms < status.election_timeout_ms
-    return Side(ORIGINAL, status.leader if is_heard else None, tuple(status.members), commit_index=status.commit_index)
+    leader = status.leader if is_heard else None
+    return Side(ORIGINAL, leader, tuple(status.members), commit_index=status.commit_index)
 
 
 def leading(statuses: Mapping[NodeId, Status]) -> Status | None:
@@ -40,9 +44,13 @@ def main_side(statuses: Iterable[Status | None]) -> list[Status]:
 
 
 def split_brain(statuses: Mapping[NodeId, Status | None]) -> list[Side]:
-    """Return the related sides that each have a leader, newest first; empty unless there are several."""
+    """Return the related sides that each have a leader, newest first; empty unless there are several.
+
+    There are three ways to find them, which are tried in this order: different generations, a recovery by version
+    0.11, which began no new generation, and a fork.
+    """
     known = [status for status in statuses.values() if status is not None]
-    # A leader knows its side best, so it comes last.
+    # Leaders come last, so that their views replace those of their followers in `sides`.
     serving = sorted((each for each in known if side_of(each).leader), key=lambda each: each.role == Role.LEADER)
     sides = {rival.generation: rival for each in known for rival in each.rivals}
     for each in serving:
@@ -50,8 +58,11 @@ def split_brain(statuses: Mapping[NodeId, Status | None]) -> list[Side]:
             sides[each.generation] = side_of(each)
     if len(sides) > 1:
         return [sides[generation] for generation in sorted(sides, reverse=True)]
-    unmarked = ([side_of(new), side_of(old)] for new in serving for old in serving if _is_unmarked(new, old))
-    return next(unmarked, []) or _forks(serving)
+    for new in serving:
+        for old in serving:
+            if _is_unmarked(new, old):
+                return [side_of(new), side_of(old)]
+    return _forks(serving)
 
 
 def _forks(serving: list[Status]) -> list[Side]:
@@ -59,11 +70,15 @@ def _forks(serving: list[Status]) -> list[Side]:
 
     If one of them does not have the other's leader as a member, it comes first.
     """
+    # One side for each leader. The term comes from the status, since sides up to version 0.17 have none.
     sides = {side_of(each).leader: replace(side_of(each), term=each.term) for each in serving}
     pairs = [(one, other) for one in sides.values() for other in sides.values() if one.is_related(other.disk_ids)]
     pairs += [(side_of(each), rival) for each in serving for rival in each.rivals]
     forks = [[one, other] for one, other in pairs if one.is_fork_of(other)]
-    return min(forks, key=lambda pair: pair[1].leader in pair[0].members, default=[])
+    for one, other in forks:
+        if other.leader not in one.members:
+            return [one, other]
+    return forks[0] if forks else []
 
 
 def _are_rivals(one: Status, other: Status) -> bool:

@@ -94,13 +94,18 @@ class SocketFactory:
         """Return a socket with all its options. The caller connects it to `endpoint`; or binds it, if it is a `port`.
 
         An encrypted port lets in only the keys that the `Authenticator` of this factory accepts.
+
+        `port` is the name of a port, such as ``client``, and not its number.
         """
         socket = self._context.socket(kind)
-        on_tcp = ON_TCP | {zmq.IPV6: int(endpoint.startswith("tcp://["))} if is_tcp(endpoint) else {}
-        options = BOUNDED | on_tcp | options
-        if on_tcp and self.keyring is not None:
+        if is_tcp(endpoint):
+            tcp_options = ON_TCP | {zmq.IPV6: int(endpoint.startswith("tcp://["))}
+        else:
+            tcp_options = {}
+        options = BOUNDED | tcp_options | options
+        if tcp_options and self.keyring is not None:
             options |= _curve(self.keyring, port, int(options[zmq.MAXMSGSIZE]))
-        elif on_tcp and port is None:
+        elif tcp_options and port is None:
             options |= _NEEDS_HANDSHAKE
         for option, value in options.items():
             socket.set(option, value)
@@ -221,13 +226,13 @@ def bind_held(socket: zmq.Socket[bytes], endpoint: str, purpose: str = "socket")
     address = own_address(endpoint, purpose)
     if address.startswith("tcp://["):
         socket.set(zmq.IPV6, 1)
-    before = os.umask(0o077)
+    old_umask = os.umask(0o077)  # So only the user has access to the file of an ipc socket.
     try:
         socket.bind(address)
     except zmq.ZMQError as error:
         raise ConfigError(_why(error, endpoint, purpose)) from error
     finally:
-        os.umask(before)
+        os.umask(old_umask)
 
 
 def own_address(endpoint: str, purpose: str) -> str:
@@ -255,6 +260,7 @@ def own_address(endpoint: str, purpose: str) -> str:
                 " or add the address at which the node listens to its entry in the configuration: listen: 0.0.0.0"
             ) from None
         raise ConfigError(f"{endpoint}: there is no host {name} for the {purpose}; correct the name") from None
+    # Prefer an address that is not loopback, and then one that this host has. After "%" comes the scope of IPv6.
     best = min(addresses, key=lambda each: (ip_address(each.partition("%")[0]).is_loopback, not is_own(each)))
     return names.with_address(endpoint, best)
 
@@ -288,7 +294,7 @@ def _claim_ipc(path: Path, endpoint: str, purpose: str) -> "Lock":
         lock = path.with_name(path.name + ".lock")
         # The lock may be gone although its socket is in use: the daily cleanup of /tmp deletes files, but not sockets.
         if not lock.exists() and path.exists() and is_listening(path):
-            raise BlockingIOError
+            raise BlockingIOError  # As `Lock` does if another process holds it.
         return Lock(lock)
     except BlockingIOError:
         raise ConfigError(
@@ -319,11 +325,10 @@ def _why(error: zmq.ZMQError, endpoint: str, purpose: str) -> str:
         from zraft.system.ports import describe_holder  # noqa: PLC0415 - needed only after this error
 
         host, _, port = endpoint.partition("://")[2].rpartition(":")
-        holder = describe_holder(host.strip("[]"), int(port)) if port.isdecimal() else ""
-        return (
-            f"{endpoint}: the {purpose}'s port is in use by another process; stop that one, or configure another port"
-            + (holder and f"; {holder}")
-        )
+        port_user = describe_holder(host.strip("[]"), int(port)) if port.isdecimal() else ""
+        fix = "stop that one, or configure another port"
+        text = f"{endpoint}: the {purpose}'s port is in use by another process; {fix}"
+        return f"{text}; {port_user}" if port_user else text
     if error.errno in (errno.EADDRNOTAVAIL, errno.ENODEV):
         return f"{endpoint}: this host does not have the address of the {purpose}; correct it in the configuration"
     if error.errno in (errno.EACCES, errno.EPERM):
@@ -336,6 +341,7 @@ def _why(error: zmq.ZMQError, endpoint: str, purpose: str) -> str:
 # For small messages, the multipart calls of pyzmq and `zmq.Socket.send` spend most of their time on flags, conversions
 # and option lookups for each frame. The functions below avoid that: they call the methods of the backend directly.
 
+# The argument False to `_recv` means "do not copy". It then returns a `zmq.Frame`, which tells whether more follow.
 _NOBLOCK = int(zmq.NOBLOCK)
 _NOBLOCK_MORE = int(zmq.NOBLOCK | zmq.SNDMORE)
 _EVENTS = int(zmq.EVENTS)

@@ -1,6 +1,12 @@
 """The warnings and repair instructions for a split brain, which nodes and commands show to the operator.
 
-`generations` explains what a side is, and when a side serves or a node stays out.
+Each recovery of a cluster begins a *generation*, and the nodes of one generation are a *side*. A side *serves* while it
+has a leader; in a split brain, several do. A *fork* is a split within one generation: two leaders in the same term.
+
+A node *stays out* if it takes no part in its cluster, because another side has served. Its `Mark` records that, and
+also its *rival*: the newest other generation that it has seen serving.
+
+The steps differ for a cluster whose hosts were added by ``zraft join`` (`has_joined_hosts`).
 """
 
 import time
@@ -37,7 +43,8 @@ def warning(sides: Sequence[Side]) -> str:
 
 def summary(sides: Sequence[Side]) -> str:
     """Return which sides serve; `sides` has the newest first."""
-    return f"{len(sides)} clusters serve: {' | '.join(' '.join(_members(side, sides)) for side in sides)}."
+    groups = [" ".join(_members(side, sides)) for side in sides]
+    return f"{len(sides)} clusters serve: {' | '.join(groups)}."
 
 
 def advice(sides: Sequence[Side]) -> str:
@@ -49,20 +56,22 @@ def advice(sides: Sequence[Side]) -> str:
         losers = [side for side in sides if side is not kept]
         steps = [f"on {side.leader}, zraft snapshot save FILE --node {side.leader}" for side in losers]
         steps.append(f"stop {' '.join(node for side in losers for node in _members(side, sides))}")
-        own = " ".join(_members(kept, sides))
-        if kept is not sides[0]:
-            steps += [f"stop {own}", f"on {kept.leader}, zraft cluster recover, and start it"]
-        lines.append(f"To keep {own}: {'; '.join(steps)}.")
+        kept_nodes = " ".join(_members(kept, sides))
+        if kept is not sides[0]:  # An older side needs a recovery, which makes it the newest.
+            steps += [f"stop {kept_nodes}", f"on {kept.leader}, zraft cluster recover, and start it"]
+        lines.append(f"To keep {kept_nodes}: {'; '.join(steps)}.")
     how = _rejoin(has_joined_hosts=any(side.has_joined_hosts for side in sides))
     return "  ".join([*lines, f"Then join each stopped node again: {how}.  See zraft help backup"])
 
 
 def _advice_for_fork(sides: Sequence[Side]) -> str:
     """Return the repair for two leaders of one term. A side that does not know the other leader comes first."""
-    odd = sides[0]
+    odd = sides[0]  # The side that may have forgotten its cluster.
     main = sides[-1]
     both = f"{odd.leader} and {main.leader} both lead term {odd.term}, so the job may run twice."
     is_joined = any(side.has_joined_hosts for side in sides)
+    # Only a lone node that does not know the other leader has clearly forgotten its cluster. In any other case, the
+    # operator must choose.
     if main.leader in odd.members or odd.members[1:]:
         steps = replacement("NODE", "the leader that you keep", has_joined_hosts=is_joined)
         return f"{both}  Keep one side. For each NODE of the other, whose writes are then lost: {steps}"
@@ -136,6 +145,7 @@ def _last_write(side: Side) -> str:
     if side.last_write_index:
         when = f"{_utc(side.last_write_ms)}, " if side.last_write_ms else ""
         return f"last write: {when}entry {side.last_write_index}"
+    # Versions up to 0.11 report neither disk ids nor their last write.
     if side.disk_ids:
         return "last write: none since its recovery or last snapshot"
     return f"last write: up to entry {side.commit_index}" if side.commit_index else "last write: see zraft status there"

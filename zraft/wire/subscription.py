@@ -32,6 +32,8 @@ class Heard(NamedTuple):
 class Subscription:
     """The sockets that receive the events of one node. They reconnect without limit.
 
+    `client` and `events` are the node's endpoints for requests and for events.
+
     `kinds`, unless empty, selects the events. Nodes do not even make events that no subscriber wants.
     """
 
@@ -42,6 +44,7 @@ class Subscription:
         self.questions = Channel(connector, client, node)
         """The channel for requests to the same node."""
         self._handshakes = 0
+        """How many connections both sockets had made at the last `take`."""
         self._socket = connector.open(zmq.SUB, events, _OPTIONS)
         self.watch = ConnectionWatch(self._socket, events, connector.keyring)
         """Follows the connection for events."""
@@ -58,29 +61,31 @@ class Subscription:
 
     def subscribe(self, kind: str) -> None:
         """Receive events of one more kind; for an empty one, all."""
-        self._socket.subscribe(kind and f"{self._node}/{kind}")
+        topic = f"{self._node}/{kind}" if kind else ""
+        self._socket.subscribe(topic)
 
     def renew(self) -> None:
         """Connect to the present address of the node. To be called often."""
         names.renew(self._socket)
         names.renew(self.questions.socket)
         for each in (self.watch, self.questions):
-            if not sockets.waits(each.monitor):  # Otherwise `take` comes first.
+            if not sockets.waits(each.monitor):  # Otherwise `take` must read the monitor's reports first.
                 each.failures.renew()
 
     def take(self) -> Heard:
         """Return the events that have arrived, up to a limit, and the node's replies to `questions`."""
         questions = self.questions
         questions.read_reports()
-        mistake = questions.mistake
+        earlier_mistake = questions.mistake
         replies = list(questions.replies())
-        if isinstance(questions.mistake, Misdirected | OtherCluster) and questions.mistake is not mistake:
-            names.connect_again(self._socket)  # It has reached that other node too.
+        if isinstance(questions.mistake, Misdirected | OtherCluster) and questions.mistake is not earlier_mistake:
+            # A reply has just come from the wrong node or cluster, so the socket for events leads there too.
+            names.connect_again(self._socket)
         self.watch.read_reports()
         self.is_connected = self.watch.absent_since is None
-        before = self._handshakes
+        earlier_handshakes = self._handshakes
         self._handshakes = questions.handshakes + self.watch.handshakes
-        has_connected = self._handshakes > before
+        has_connected = self._handshakes > earlier_handshakes
         published = self._published()
         # Events have no cluster id. Only `questions` can find out that another cluster runs at this address.
         return Heard(self._node, has_connected, [] if questions.is_foreign else published, replies)

@@ -2,6 +2,10 @@
 
 An answer to a status request is not enough to be up. The process may be a copy that the leader does not count, or its
 log may not grow. So the leader says which members do not help it to commit (`Status.hindered`).
+
+A member is *stalled* if it answers, but does not help to commit. One reason is that it belongs to another
+*generation*: its data is from before or after a recovery. Such a node may also *stay out*, which means that it
+refuses to take part.
 """
 
 from collections.abc import Iterable, Mapping
@@ -54,7 +58,11 @@ class VoterCount(NamedTuple):
 
 
 def voter_count(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> VoterCount:
-    """Return which voters are up; see `voters_of` for the parameters."""
+    """Return which voters are up.
+
+    A status is None for a node that does not answer. `members` is used only if the nodes are too old to report their
+    voters.
+    """
     known = {name: status for name, status in statuses.items() if status is not None}
     voters = voters_of(statuses, members)
     present = {name: known[name] for name in (*voters.names, *voters.learners) if name in known}
@@ -66,8 +74,8 @@ def voter_count(statuses: Mapping[NodeId, Status | None], members: Iterable[Node
     if any(each.term > leader.term and each.leader for each in present.values()):
         return VoterCount(voters, known, outside)  # The leader is deposed, and does not know it yet.
     stalled = {name: why for name, status in present.items() if (why := _stall_reason(status, leader))}
-    rest = [present[name] for name in voters.names if name in present and name not in stalled]
-    return VoterCount(voters, known, outside | stalled | _partitioned(rest))
+    helping = [present[name] for name in voters.names if name in present and name not in stalled]
+    return VoterCount(voters, known, outside | stalled | _partitioned(helping))
 
 
 def _outside(present: Mapping[NodeId, Status], side: list[Status]) -> dict[NodeId, str]:
@@ -94,10 +102,14 @@ def _stall_reason(status: Status, leader: Status) -> str:
     if _are_cut(status, leader):
         return CUT_OFF
     reported = leader.hindered.get(status.node, "")
+    # The node has not heard the leader for a while. If either lacked CPU, and they are connected, the network is not to
+    # blame.
     if status.role == Role.PRE_CANDIDATE and status.role_s >= CUT_OFF_S and reported in ("", StallReason.UNHEARD):
         is_starved = (status.starved_ms or leader.starved_ms) and leader.node not in status.unconnected
         return StallReason.UNHEARD if is_starved else CUT_OFF
-    return ARRIVING if reported == StallReason.UNHEARD and status.role_s < ARRIVING_S else reported
+    if reported == StallReason.UNHEARD and status.role_s < ARRIVING_S:
+        return ARRIVING
+    return reported
 
 
 def _partitioned(voters: list[Status]) -> dict[NodeId, str]:

@@ -35,8 +35,8 @@ class Voters(NamedTuple):
 
     def spare(self, up: Collection[NodeId]) -> int:
         """Return how many of these nodes may fail, whichever they are; less than 0 if they are no majority."""
-        halves = [self.incoming, self.outgoing] if self.outgoing else [self.incoming]
-        return min(sum(name in up for name in half) - _majority(len(half)) for half in halves)
+        voter_sets = [self.incoming, self.outgoing] if self.outgoing else [self.incoming]
+        return min(sum(name in up for name in voters) - _majority(len(voters)) for voters in voter_sets)
 
     def has_majority(self, nodes: Collection[NodeId]) -> bool:
         """Return whether these nodes can elect and commit."""
@@ -50,12 +50,13 @@ def voters_of(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId
     is a voter unless it reports to be a learner, and `members`, if given, replaces the reported members.
     """
     known = {name: status for name, status in statuses.items() if status is not None}
-    ranked = sorted(
-        (each for each in main_side(known.values()) if each.members or each.voters), key=_advance, reverse=True
-    )
+    # After a recovery, only the nodes of the cluster's main generation count.
+    informed = [each for each in main_side(known.values()) if each.members or each.voters]
+    ranked = sorted(informed, key=_advance, reverse=True)
     for each in ranked:
         if each.voters and _view(each) == _view(ranked[0]):
             return Voters.told_by(each)
+    # No such node reports its voters, so they are derived from the members.
     names = list(members) or list(ranked[0].members if ranked else statuses)
     learners = tuple(name for name in names if name in known and known[name].role == Role.LEARNER)
     return Voters(tuple(name for name in names if name not in learners), (), learners)
@@ -67,13 +68,15 @@ def why_no_writes(status: Status) -> str:
     stalled = [name for name in voters.names if name in status.hindered]
     if not stalled or voters.has_majority({*voters.names} - {*stalled}):
         return ""
-    return f"nothing can be written: {', '.join(f'{name} {status.hindered[name]}' for name in stalled)}"
+    reasons = [f"{name} {status.hindered[name]}" for name in stalled]
+    return f"nothing can be written: {', '.join(reasons)}"
 
 
 def unregistered_voters(statuses: Mapping[NodeId, Status], leader: Status) -> list[NodeId]:
     """Return the voters in `statuses` that the leader has not registered yet. They would refuse their votes.
 
-    The leader reports such a node as unheard. A node that has entries is registered, since no other gets any.
+    To register a node is to record its data directory in the log. The leader reports an unregistered node as unheard.
+    A node that has log entries is registered, since the leader sends entries to no other.
     """
     blank = [name for name in leader.voters if name in statuses and not statuses[name].last_index]
     return [name for name in blank if leader.hindered.get(name) == StallReason.UNHEARD]

@@ -26,10 +26,12 @@ Source = zmq.Socket[bytes] | int
 
 def wait(sources: list[tuple[Source, int]], timeout_s: float | None) -> dict[Source, int]:
     """Wait until a source is ready for one of its flags; return the ready sources with their flags."""
-    if type(select.select) is not BuiltinFunctionType:  # Asked each time: gunicorn patches after the import.
+    # Has gevent or eventlet replaced `select`? This is checked each time, since gunicorn patches after the import.
+    if type(select.select) is not BuiltinFunctionType:
         return _wait_in_selector(sources, timeout_s)
     try:
-        return dict(zmq.zmq_poll(sources, -1 if timeout_s is None else max(0, math.ceil(timeout_s * 1_000))))
+        timeout_ms = -1 if timeout_s is None else max(0, math.ceil(timeout_s * 1_000))  # -1 waits for ever.
+        return dict(zmq.zmq_poll(sources, timeout_ms))
     except OverflowError:  # pyzmq keeps `time.monotonic` in 32 bits, and freezegun may set that beyond the year 2038.
         return _wait_in_selector(sources, timeout_s)
 
@@ -43,9 +45,9 @@ def _wait_in_selector(sources: list[tuple[Source, int]], timeout_s: float | None
     """Do the same as `wait`, but block only in `selectors`."""
     process = this_process()
     until = math.inf if timeout_s is None else monotonic() + timeout_s
-    time.sleep(0)  # A loop that always has work must let the others run too.
+    time.sleep(0)  # A loop that always has work must let other greenlets run too.
     while True:
-        halt_unless(process)
+        halt_unless(process)  # A fork copies greenlets, and the child's copy must not use the parent's sockets.
         # The descriptor of a socket only says that its state may have changed since it was last asked.
         ready = _ready_now(sources)
         if ready or (left_s := until - monotonic()) <= 0:
