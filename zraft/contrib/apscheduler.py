@@ -3,7 +3,10 @@
 Each process starts its scheduler paused, and queues for a `Singleton`, which is a lock with callbacks. The lock holder
 resumes its scheduler; the other processes are standbys. `job_stores` decides which runs the lock holder starts.
 
-In this package, a *job* is one of APScheduler, and a *run* is one execution of it.
+In this package, a *job* is one of APScheduler, and a *run* is one execution of it. The cluster has a *record* of each
+job's last run. A *claim* is the write of that record before a run starts, so that no other process starts it too. An
+*obstacle* is a reason why the lock holder cannot work, and must hand over. A *part* is the blocking object within an
+asynchronous client or singleton.
 """
 
 import asyncio
@@ -136,6 +139,7 @@ class _SharedScheduler:
     def attach(self, job: Job) -> Job:
         """Connect the scheduler, which has started paused, with its singleton; return that singleton."""
         part = job if isinstance(job, Singleton) else job._part  # An AsyncSingleton wraps a blocking one.
+        # Here `job` is the singleton. Its thread calls `_obstacle` to learn whether it must hand over.
         self._singleton, self._grace_s, part._obstacle = job, part._times.grace_ms / 1_000, self._obstacle
         self._scheduler.add_listener(lambda _: job.begin_closing(), events.EVENT_SCHEDULER_SHUTDOWN)
         self.attached.set()
@@ -191,11 +195,11 @@ class _SharedScheduler:
         run. If a store hangs, no job runs at all. Then it hands over in any case, which logs the reason.
         """
         reasons = (each.rounds.obstacle(token) for each in self._stores())
-        why = next(filter(None, reasons), "")
+        why = next(filter(None, reasons), "")  # The first reason that is not empty.
         singleton = self._singleton if isinstance(self._singleton, Singleton) else self._singleton._part
-        holder = singleton._holder
+        lock_holder = singleton._holder
         hangs = any(each.rounds.hangs for each in self._stores())
-        must_hand_over = why and (hangs or (holder is not None and holder.poll_standby()))
+        must_hand_over = why and (hangs or (lock_holder is not None and lock_holder.poll_standby()))
         return why if must_hand_over else ""
 
     def _has_claims(self) -> bool:
@@ -211,6 +215,7 @@ class _SharedScheduler:
     def _catch_up(self) -> None:
         """Read the last runs from the cluster, and let the jobs in memory continue after them."""
         self.attached.wait()
+        # The previous lock holder may have stopped starting jobs up to `grace_s` ago. That delay is no misfire.
         handover_began = max(time.time() - self._grace_s, self._created_at.timestamp())
         entries = self._records.load()
         with self._scheduler._jobstores_lock:

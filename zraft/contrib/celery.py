@@ -122,7 +122,12 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         return connection
 
     def tick(self, *arguments: Any, **options: Any) -> float:
-        """Send a task that is due, unless this is a standby; return how long to sleep."""
+        """Send a task that is due, unless this is a standby; return how long to sleep.
+
+        A beat that has newly acquired the lock, and so has a new fencing token, first loads the stored run times. Then
+        Celery's own `tick` calls `reserve` and `apply_entry` for a task that is due. After an error the times are
+        loaded again. Each tick is a *round* for `Rounds`, whose `obstacle` says when this beat must hand over.
+        """
         assert self._job is not None, "the schedule is set up"
         if not self._started.wait(LOOK_S):
             self._compare_schedules()
@@ -151,7 +156,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
     def reserve(self, entry: Any) -> Any:
         """Store the time of a run that is about to be sent."""
         self._connect()
-        following = next(entry)
+        following = next(entry)  # Celery returns a copy of the entry, with this run counted.
         self._store(following)
         self.schedule[entry.name] = following
         return following
@@ -166,11 +171,12 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 self.apply_async(single, producer=producer, advance=False)
         except Exception as error:
             causes = _causes(error)
+            # The last of the causes is the original error.
             if isinstance(causes[-1], _ENTRY_ERRORS) and not any(isinstance(each, _BROKER_ERRORS) for each in causes):
                 _log.exception("Message Error: %s", error)
                 return
             if _is_unsent(causes) and not (single.options["retry"] or self.app.conf.task_send_sent_event):
-                self._store(entry)
+                self._store(entry)  # Undo `reserve`: this is the entry from before the run.
                 raise _CannotSend(f"{error}; this run stays due") from error
             raise _RunSkipped(f"{error}; the broker may have this run, so no beat repeats it") from error
 
@@ -232,9 +238,11 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 self._store(entry)
             else:
                 last = from_json(found.value, _LastRun)
-                zone = last.at.tzinfo and entry.default_now().tzinfo  # A crontab reads the hour of the last run.
-                entry.last_run_at, entry.total_run_count = last.at.astimezone(zone) if zone else last.at, last.count
-        for removed in stored.values():
+                # A crontab reads the hour of the last run, so that time must be in the zone of the schedule.
+                zone = entry.default_now().tzinfo if last.at.tzinfo else None
+                entry.last_run_at = last.at.astimezone(zone) if zone else last.at
+                entry.total_run_count = last.count
+        for removed in stored.values():  # No entry of the schedule has taken these. None deletes the key.
             self._client.kv.compare_and_set(removed.key, removed.mod_revision, None)
         self.populate_heap()
 

@@ -35,6 +35,7 @@ class DueJob(Job):  # type: ignore[misc]
 
     def __reduce__(self) -> tuple[Any, ...]:
         self._may_begin()  # A process pool pickles a job when a worker is about to take it.
+        # The worker gets a plain `Job`, with the extended grace time.
         return object.__new__, (Job,), self.job.__getstate__() | {"misfire_grace_time": self.misfire_grace_time}
 
     @property
@@ -49,7 +50,8 @@ class DueJob(Job):  # type: ignore[misc]
 
     def excuse(self, delay_s: float) -> Self:
         """Extend the `misfire_grace_time` by a delay that zraft has caused, unless it is unlimited; return self."""
-        self.misfire_grace_time = self.job.misfire_grace_time and self.job.misfire_grace_time + delay_s
+        grace_s = self.job.misfire_grace_time
+        self.misfire_grace_time = grace_s + delay_s if grace_s else grace_s  # None means unlimited.
         return self
 
     def _get_run_times(self, now: datetime) -> list[datetime]:

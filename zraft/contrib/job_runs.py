@@ -57,6 +57,7 @@ class Records:
         self._prefix = f"{name}.runs/"
         now = datetime.now(UTC)
         dated = [job for job in first_jobs if isinstance(job.trigger, DateTrigger)]
+        # A date with microseconds comes from ``now()``.
         self._at_start = {
             job.id for job in dated if job.trigger.run_date.microsecond and abs(job.trigger.run_date - now) < _AT_START
         }
@@ -74,6 +75,7 @@ class Records:
             arguments = ADDRESS.sub("", f"{job.args} {job.kwargs}") if isinstance(job.trigger, DateTrigger) else ""
             stem = f"{job.name}{arguments} {self.trigger(job)}"
             taken = self._taken.setdefault(stem, set())
+            # Usually the numbers below the count are all taken, so try the count first. Otherwise search from 0.
             first_candidate = 0 if len(taken) in taken else len(taken)
             number = next(each for each in count(first_candidate) if each not in taken)
             taken.add(number)
@@ -107,7 +109,8 @@ class Records:
         ttl_s = UNLIMITED_GRACE_S + KEPT_S
         entries = kv.list(self._prefix)
         without_ttl = [each for each in entries if not each.deadline_ms]
-        for write in [kv.submit_compare_and_set(each.key, each.value, each.value, ttl_s=ttl_s) for each in without_ttl]:
+        writes = [kv.submit_compare_and_set(each.key, each.value, each.value, ttl_s=ttl_s) for each in without_ttl]
+        for write in writes:
             write.result()
         return {each.key: each for each in entries}
 

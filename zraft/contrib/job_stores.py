@@ -6,6 +6,13 @@ jobs of a store, in which the wrapper reads and writes their records. `LocalStor
 
 A job that is held back stays due in its store, so an outage loses none. In an event loop, a round waits only a moment
 for the cluster, and a later round takes the answer.
+
+A round has three steps: `_find_due` asks the store and reads the records, `_admit` yields the jobs that may start, and
+the scheduler submits each and then calls `update_job` or `remove_job`.
+
+An *entry* is the key-value entry that holds a record. The *token* is the fencing token of the singleton's lock, or None
+while this process may start no run. A *misfire* is a run that APScheduler skips because it is too late. A delay that
+zraft has caused is *excused*: it is added to the job's `misfire_grace_time`.
 """
 
 import logging
@@ -74,6 +81,8 @@ class GuardedStore(ABC):
         self._token = token
         self.rounds = Rounds(f"the job store {alias}")
         self._in_loop = in_loop
+
+        # In an event loop, one round may continue the work of the previous one.
         self._reads: dict[tuple[int, bytes], Future[KeyValue | None]] = {}
         """The reads that were still in flight at the end of a round, by token and key. The next round takes them."""
         self._is_waiting = False
@@ -93,9 +102,11 @@ class GuardedStore(ABC):
         self._was_waiting = self._is_waiting and token in (None, self.rounds.token)
         self._is_waiting = False
         self.rounds.begin(token or 0)
-        self._began = self._began if self._was_waiting else now.timestamp()
+        if not self._was_waiting:
+            self._began = now.timestamp()
         with self._logging_errors():
-            yield from self._admit([] if token is None else self._find_due(now, token), self._began)
+            due_jobs = [] if token is None else self._find_due(now, token)
+            yield from self._admit(due_jobs, self._began)
         if token is not None:
             self._delay.measure(self._began)
 
@@ -115,7 +126,8 @@ class GuardedStore(ABC):
         """
         timeout_s = 0.0 if self._was_waiting or self._is_waiting else MOMENT_S
         is_complete = not wait(answers, timeout_s if self._in_loop else None).not_done
-        self._is_waiting |= not is_complete
+        if not is_complete:
+            self._is_waiting = True
         return is_complete
 
     def _with_entries(self, jobs: list[Any], token: int) -> Iterator[tuple[Any, bytes, KeyValue | None]]:
@@ -233,17 +245,21 @@ class LocalStore(GuardedStore):
     def _last_run(self, job: Any, entry: KeyValue | None) -> LastRun | None:
         claim, before = self._unanswered.get(job.id, (None, None))
         # If the record is this process's own unconfirmed claim, that run has not started yet.
-        return before if (last := last_run(entry, self._alias)) == claim else last
+        last = last_run(entry, self._alias)
+        return before if last == claim else last
 
     def _admit(self, jobs: list[DueJob], began: float) -> Iterator[DueJob]:
-        for due in [] if self._token() is None else jobs:
+        """Send a claim for each job. Then yield the jobs whose claim has succeeded, also those of earlier rounds."""
+        to_claim = [] if self._token() is None else jobs
+        for due in to_claim:
             self.claims[due.id] = due, self._records.write(due.key, due.entry, due.job, due.record)
             self._unanswered[due.id] = due.record, self._last_run(due.job, due.entry)
         self._await(claim for _, claim in self.claims.values())
-        for due, claim in [each for each in self.claims.values() if each[1].done()]:
+        answered = [(due, claim) for due, claim in self.claims.values() if claim.done()]
+        for due, claim in answered:
             with self._logging_errors():
                 self.claims.pop(due.id, None)
-                if claim.result():
+                if claim.result():  # The new revision; None if another process has changed the record.
                     del self._unanswered[due.id]
                     # No other process will start this run, so start it even if the lock was lost meanwhile.
                     # But then the delay is not excused, and may count as a misfire.
@@ -283,6 +299,7 @@ class SharedStore(GuardedStore):
 
     def _restore_row(self, due: DueJob) -> bool:
         """Undo the submission of a job; return False if a new one-off job has taken its id since."""
+        # The scheduler sets a later run on `due`, and `due.job` keeps the submitted one. After a last run it sets none.
         was_last = _next_run_s(due) == _next_run_s(due.job)
         if (current := self.store.lookup_job(due.id)) is None:
             if was_last:
@@ -332,6 +349,7 @@ class SharedStore(GuardedStore):
             self.store.add_job(job)
         except ConflictingIdError:
             if keeps_next_run:
+                # The scheduler catches this error if the job has ``replace_existing=True``, and calls `update_job`.
                 self._keep_next_run(job, ("start_date", "end_date", *(["run_date"] if is_at_start else [])))
             raise
         if is_at_start and RANDOM_ID.fullmatch(job.id) and not isinstance(job.trigger, DateTrigger):
@@ -382,21 +400,22 @@ class SharedStore(GuardedStore):
             and isinstance(job.trigger, DateTrigger)
             and last.arguments not in (None, arguments_checksum(job))
         ):
-            return None
+            return None  # The record is of an earlier one-off job with the same id and date.
         return last if last is not None and last.trigger == self._records.trigger(job, is_local=False) else None
 
     def _admit(self, jobs: list[DueJob], began: float) -> Iterator[DueJob]:
         for due in jobs:
             if self._token() is None:
                 break
-            self._submitted, due.begin = due.job, self._begin
+            self._submitted = due.job
+            due.begin = self._begin
             with self._queue_lock:
                 self._queued[id(due)] = due
             try:
                 yield due.excuse(self._delay.measure(began) + POLL_S)
             finally:
                 self._submitted = None
-                if due.is_coroutine:
+                if due.is_coroutine:  # It waits in no queue, so it has begun.
                     self._begin(due)
 
 
@@ -422,7 +441,10 @@ def _has_explicit_next_run(job: Any) -> bool:
 
 def _reschedule(job: Any, following: datetime | None) -> None:
     """Set the next run of a job, or remove the job if there is none."""
-    job.remove() if following is None else job.modify(next_run_time=following)
+    if following is None:
+        job.remove()
+    else:
+        job.modify(next_run_time=following)
 
 
 def _schedule(trigger: Any, dates: tuple[str, ...]) -> str:

@@ -103,7 +103,7 @@ class ZraftStorage(Storage):
         try:
             yield self.client.kv
         except (Unavailable, OutcomeUnknown) as error:
-            if self._outages.setdefault(process, error) is error:
+            if self._outages.setdefault(process, error) is error:  # Only the first thread that fails starts a probe.
                 threading.Thread(target=self._probe, args=(process,), name="zraft-limits", daemon=True).start()
             raise
 
@@ -116,5 +116,5 @@ class ZraftStorage(Storage):
             except ZraftError as error:
                 self._outages[process] = error
             time.sleep(_PROBE_S)
-            halt_unless(process)
+            halt_unless(process)  # This thread must not go on in a forked child.
         del self._outages[process]

@@ -44,6 +44,7 @@ class Rounds:
         """Start a round of the lock holder with this fencing token."""
         if not self.has_failed or token != self.token:
             self._gives_way_at = inf
+        # Shift this round's outcome to the previous round's, and start the new one without an error.
         self._had_failed, self.has_failed, self.token, self._began = self.has_failed, False, token, time.monotonic()
 
     def fail(self, error: Exception, *, at_once: bool = False) -> bool:

@@ -54,6 +54,7 @@ def digest_of(snapshot: Iterable[bytes]) -> bytes:
 
         return digest_of_state(b"".join([first, *chunks]))
     head = b"" if first[: len(UNCOMPARED)] == UNCOMPARED else bytes(first)
+    # It takes two bytes to recognise a format.
     while len(head) <= 1 and (chunk := next(chunks, None)) is not None:
         head += chunk
     if _COMPRESSED.match(head):
@@ -91,6 +92,7 @@ def _decompressed(data: bytes) -> bytes:
             return data
         if not stream.eof:
             return data
+        # Go back to the end of this stream, where the next one may begin.
         file.seek(-len(stream.unused_data), SEEK_CUR)
     return b"".join(content)
 
@@ -111,13 +113,18 @@ def _read(file: BytesIO) -> _Value:
         elif name.endswith("GET"):
             stacks[-1].append(memo[argument])
         elif name != "STOP":
-            count = len(taken) - (name in _CHANGES)
-            parts = stacks.pop() if markobject in taken else [stacks[-1].pop() for _ in range(count)][::-1]
+            count = len(taken)
+            if name in _CHANGES:  # The value that is changed stays on the stack.
+                count -= 1
+            if markobject in taken:  # The operation takes all values since the last mark.
+                parts = stacks.pop()
+            else:
+                parts = [stacks[-1].pop() for _ in range(count)][::-1]
             if name in _CHANGES:
                 stacks[-1][-1].parts += parts
             elif operation.stack_after:
                 stacks[-1].append(_Value(name, argument, parts))
-    ((value,),) = stacks
+    ((value,),) = stacks  # Raises ValueError unless one stack with one value is left.
     return value
 
 

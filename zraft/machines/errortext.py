@@ -27,7 +27,7 @@ def _is_small(values: list[Any]) -> bool:
     This is a depth-first walk, with one step to enter an object and one to leave it. Like `repr`, it skips cycles.
     """
     # The stack: for each object that was entered, by its id, the parts that are still to be visited.
-    path: dict[int, Iterator[Any]] = {0: iter(values)}
+    path: dict[int, Iterator[Any]] = {0: iter(values)}  # No object has the id 0.
     for _ in range(2 * _VALUES_MAX):
         innermost = next(reversed(path))
         each = next(path[innermost], path)

@@ -118,7 +118,7 @@ def stack_depth() -> int:
     try:
         sys.setrecursionlimit(1)
     except RecursionError as error:  # Python refuses this inside any function, and names the depth in the message.
-        return depth_in(str(error)) - 1
+        return depth_in(str(error)) - 1  # Without the frame of this function.
     raise AssertionError("a function runs at a depth of less than 1")
 
 
@@ -128,4 +128,6 @@ def depth_in(refusal: str) -> int:
     From Python 3.12 on, only frames count towards the limit, so both are the same.
     """
     found = _find_depth(refusal)
-    return int(found[1]) if found else sum(1 for _ in walk_stack(inspect.currentframe())) - 1
+    if found:
+        return int(found[1])
+    return sum(1 for _ in walk_stack(inspect.currentframe())) - 1  # Without the frame of this function.

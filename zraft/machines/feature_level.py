@@ -95,7 +95,8 @@ def read_all(given: Iterable[bytes]) -> tuple[int, Schemas]:
     first, *others = given
     level = read(first)
     try:
-        return level, _decode_schemas(others[0]) if others else {}
+        schemas = _decode_schemas(others[0]) if others else {}
+        return level, schemas
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise StorageError(f"not the enabled schemas: {error}") from error
 

@@ -27,8 +27,11 @@ def leap_target(highest: int, clock_us: int, random: Random) -> int:
         The clock is centuries ahead, or it was that far ahead at an earlier leap.
     """
     least = highest + LEAP_MIN
-    # Without a usable clock, only chance keeps the tokens of two recoveries from the same log apart.
-    target = clock_us + random.randrange(SPREAD) if clock_us >= least else least + random.randrange(LEAP_MIN)
+    if clock_us >= least:
+        target = clock_us + random.randrange(SPREAD)
+    else:
+        # Without a usable clock, only chance keeps the tokens of two recoveries from the same log apart.
+        target = least + random.randrange(LEAP_MIN)
     if target > TARGET_MAX:
         raise ConfigError(f"fencing tokens would continue at {target}, too near 2^53; correct the clock of this host")
     return target

@@ -37,10 +37,14 @@ class Quota:
     @property
     def is_full(self) -> bool:
         """Whether there is no room at all, or still none for what was refused last."""
-        return 0 < self.bytes_max < self.used_bytes + max(1, self._refused_bytes) and not self.inherited_bytes
+        if self.bytes_max <= 0:  # There is no quota.
+            return False
+        needed_bytes = self.used_bytes + max(1, self._refused_bytes)
+        return needed_bytes > self.bytes_max and not self.inherited_bytes
 
     def limit_to(self, bytes_max: int) -> None:
         """Set the quota."""
+        # A waiver ends if this replaces another quota, or if the inherited data fits.
         if self.bytes_max not in (0, bytes_max) or self.inherited_bytes <= bytes_max:
             self.inherited_bytes = 0
         self.bytes_max = bytes_max

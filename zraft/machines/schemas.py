@@ -57,23 +57,28 @@ def missing_from(own: Schema, other: Schema) -> list[str]:
 
     def is_needed(name: str) -> bool:
         """Return whether a name that `own` lacks must be reported."""
-        owner, is_kind, kind = name.partition(AS)
-        if not is_kind or owner not in names:
-            return not is_kind  # If a whole field is missing, it is reported without its kinds.
+        owner, separator, kind = name.partition(AS)
+        if not separator:  # It names a whole part, such as a command or a field.
+            return True
+        if owner not in names:  # If a whole field is missing, it is reported without its kinds.
+            return False
         if AS_DEFAULT not in name:  # If `own` has a wider kind, `narrowing` decides by the `annotations`.
             return not name.endswith(AS_VARYING) and not (other.annotations and _may_cover(own, owner, kind, other))
         if owner + AS_VARYING in names:  # The node itself checks whether its replay needs the old default.
             return False
+        # A default with records is in `other` twice. Only the form in `extras` counts, which lets records gain fields.
         return name in other.extras or not any(each.startswith(owner + AS_FIELDS) for each in other.extras)
 
     missing = [name for name in other.names + other.details + other.extras if name not in names and is_needed(name)]
     version = [f"version {other.version}"] if own.version < other.version else []
+    # The record class of each missing name, such as "Order" for "Order.price as int"; empty if it has none.
     record_names = [name.partition(AS)[0].rpartition(".")[0] for name in missing]
     return version + [name for name, owner in zip(missing, record_names, strict=True) if not owner or owner in records]
 
 
 def _may_cover(own: Schema, owner: str, kind: str, other: Schema) -> bool:
     """Return whether the field or argument `owner` has a wider type in `own` that may include `kind` of `other`."""
+    # A row is a type with fixed positions or keys, such as a tuple or a NamedTuple.
     has_new_row = any(
         each.startswith((f"{owner}{AS}(", f"{owner}{AS}a tuple of")) for each in own.all_names - other.all_names
     )

@@ -117,7 +117,7 @@ def read_snapshot(
             if name not in machines:
                 raise StorageError(f"the snapshot holds the state machine {name!r}, which is not mounted; mount it")
             restore_machine(name, machines[name], section, watch)
-            for _ in section:  # Only if a chunk is left.
+            if next(section, None) is not None:
                 raise StorageError(
                     f"the state machine {name!r} left a part of its snapshot unread; it cannot be restored"
                 )
@@ -125,6 +125,7 @@ def read_snapshot(
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise StorageError(f"the snapshot is damaged: {error}; restore it from another node") from error
     records.expect_end()
+    # The users' machines that this node has, but the cluster has not enabled. They are in no snapshot.
     unused = own.offered.keys() - own.enabled.keys() if level >= feature_level.OWN_MACHINES else set()
     if unused:
         own.forget_observations()

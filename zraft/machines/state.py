@@ -14,6 +14,17 @@ Session 0 belongs to the cluster itself and is not in the table; see `zraft.mach
 From feature level 5 on, all nodes refuse the commands for a machine that is not enabled (`user.versions`). Below it, a
 node that finds a command for a machine that it does not have stops. If it skipped the command, its state would differ
 from that of the others.
+
+A command goes through these methods, in order:
+
+1. `applying` and `_apply_command` decode the entry, and `_apply_in_session` answers a retry.
+2. `_apply_batch` handles the cluster's own batches: a new feature level, or a step of a `migration`.
+3. `_apply_commands` loops over the commands, pauses between them, and decides where the batch ends.
+4. `_apply_next` calls the machine, and turns its exception into an answer.
+
+A *key* here is a client's access key, and *the secret* is that of the nodes, which may do everything. *Effort* is the
+key-value store's count of its work, which rises equally on all nodes. `own` has the users' machines; such a machine
+*waits* until the cluster has enabled it.
 """
 
 import sys
@@ -130,6 +141,7 @@ class Machines:
         on_failure: Callable[[str, BaseException], None] | None = None,
         watch: Watch | None = None,
     ) -> None:
+        # The machines, and those among them that have a special role.
         self._machines = dict(machines)
         self.own = OwnMachines(machines)
         """The users' machines, and their enabled schemas."""
@@ -141,11 +153,15 @@ class Machines:
         """The machines that can pause within a command or query."""
         self.keys = next((each for each in machines.values() if isinstance(each, Keys)), Keys())
         """The keys of clients."""
+
+        # The sessions, and the configuration of this node.
         self.sessions = SessionTable(answers_bytes_max)
         self._ttl_ms = ttl_ms
         self._count_max = count_max
         self._on_failure = on_failure
         self._watch = watch or Unwatched()
+
+        # The replicated state beside the machines and the sessions.
         self.index: Index = 0
         """Index of the last entry applied."""
         self.term: Term = 0
@@ -162,6 +178,8 @@ class Machines:
         """Size of all entries applied: their data, and `ENTRY_BYTES` for each."""
         self.feature_level = 0
         """The feature level of the cluster; see `feature_level`."""
+
+        # What the node reads after an entry or a query.
         self.last_batch: Batch | None = None
         """The commands of the last entry applied; None if it has none. Not part of the state."""
         self.last_key: Key | None = None
@@ -205,7 +223,10 @@ class Machines:
         self.last_key = None
         self.last_migration = None
         is_command = entry.kind == EntryKind.COMMAND
-        result = (yield from self._apply_command(entry, batch)) if is_command else self._apply_other(entry)
+        if is_command:
+            result = yield from self._apply_command(entry, batch)
+        else:
+            result = self._apply_other(entry)
         self.index = entry.index
         self.term = entry.term
         self.time_ms = entry.time_ms
@@ -216,7 +237,7 @@ class Machines:
         """Apply an entry that has no commands."""
         if entry.kind == EntryKind.SESSION:
             return self._apply_session_change(entry)
-        if entry.kind == EntryKind.NOOP:
+        if entry.kind == EntryKind.NOOP:  # The first entry of a new leader.
             ballot = _decode_ballot(entry.data)
             self.leader = ballot.leader
             self.migration = None
@@ -310,7 +331,7 @@ class Machines:
             self.migration = None
         elif command.step is migration.Step.PIECE:
             attempt.pieces.append(command.piece)
-        else:
+        else:  # `Step.END`: restore the leader's state, and apply the commands since `Step.BEGIN` to it.
             own_state = machine.state
             restore_machine(command.machine, machine, attempt.pieces, self._watch)
             for batch, at in attempt.noted:
@@ -319,7 +340,8 @@ class Machines:
             if not (difference := machine.difference_from(own_state)):
                 machine.state = own_state
             machine.awaits_migration = False
-            self.migration, self.last_migration = None, migration.Completed(command.machine, difference)
+            self.migration = None
+            self.last_migration = migration.Completed(command.machine, difference)
         return _NOTHING
 
     def _raise_level(self, level: int, schemas: Schemas, entry: Entry) -> Result:
@@ -334,7 +356,11 @@ class Machines:
         return _NOTHING
 
     def _apply_commands(self, batch: Batch, at: Applied, answers: "_Answers") -> Work[None]:
-        """Add the answers to the commands of a batch, up to the first that is deferred."""
+        """Add the answers to the commands of a batch, up to the first that is deferred.
+
+        The commands are taken in slices. A slice of plain puts is applied in one pass, if the batch is far from its
+        limits. Any other slice is applied command by command. Each bare ``yield`` allows a pause.
+        """
         store = self._pausing.get(batch.machine)
         effort_limit = store.effort + EFFORT_MAX if store is not None else 0
         for start in range(0, len(batch.commands), SLICE_ITEMS):
@@ -413,12 +439,13 @@ class Machines:
                 return shell.answer(machine.interface if is_adapter(machine) else None, query)
             return failures.as_bytes(machine.query(query))
         finally:
-            self.time_queries += is_adapter(machine) and machine.has_read_time
+            if is_adapter(machine) and machine.has_read_time:
+                self.time_queries += 1
             self._watch.end()
 
     def _fitted(self, name: str, answer: bytes, answers: "_Answers") -> bytes:
         """Return the answer to a command, or what replaces it if it does not fit into the reply."""
-        if not answers.may_defer:
+        if not answers.may_defer:  # Below feature level 3, the limit is for all answers together.
             size = answers.size + len(answer)
             if size <= ANSWERS_BYTES_MAX:
                 return answer
@@ -529,11 +556,10 @@ class Machines:
             return WAITS
         try:
             try:
-                answer = _DONE + (
-                    self._query_watched(machine, query)
-                    if store is None
-                    else (yield from store.answering(query, key, self.time_ms))
-                )
+                if store is None:
+                    answer = _DONE + self._query_watched(machine, query)
+                else:
+                    answer = _DONE + (yield from store.answering(query, key, self.time_ms))
             except (InvalidRequest, AccessDenied) as refusal:
                 answer = failures.refusal_answer(refusal)
         except BaseException as error:
@@ -677,6 +703,7 @@ def _apply_whole(
         while True:
             sys.setrecursionlimit(machine_limit)
             result = machine.apply(commands[number := len(given)], at)
+            # The answer is one byte longer than the result. Near the limit of a reply, the caller must check it.
             is_plain = type(result) is bytes and (size := answers.size + len(result) + 1) < ANSWERS_BYTES_MAX // 2
             if not is_plain or number == last or not goes_on(commands[number + 1]):
                 return result

@@ -130,6 +130,7 @@ class Ledger:
         while at < len(rows):
             row = rows[at]
             full = len(records) + len(deleted) >= PAGE_RECORDS_MAX or at - first >= _ROWS_READ_MAX
+            # `until` is the revision of the previous row, so a full page ends only between two revisions.
             if full and row.revision != until:
                 return Page(self.revision, until, self.forgotten, records, deleted)
             known = row.known

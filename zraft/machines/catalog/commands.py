@@ -402,7 +402,7 @@ def _check_registration(command: RegisterBroker | ChangeBroker) -> None:
 
 
 def _check_gives_something(change: ChangeBroker | ChangePartition) -> None:
-    names = change.__struct_fields__[1:]
+    names = change.__struct_fields__[1:]  # All but the key.
     if all(getattr(change, name) is None for name in names):
         raise InvalidRequest(f"a change of {describe_key(change.key)} names what changes: {', '.join(names)}")
 

@@ -1,4 +1,8 @@
-"""The state machine ``catalog``: brokers, topics, partitions and producers, with checks of their references."""
+"""The state machine ``catalog``: brokers, topics, partitions and producers, with checks of their references.
+
+Each change goes into three parts: the `Ledger` has the records in the order of their revisions, the `Index` finds them
+by key and counts the references to them, and the `Journal` has one event for each revision.
+"""
 
 import hashlib
 import shlex
@@ -272,9 +276,10 @@ class Catalog:
         list_commands = []
         if partitions:
             counts.append(f"{partitions:,} partition{'s' if partitions > 1 else ''}")
-            flag = (
-                f"--topic {shlex.quote(record.name)}" if type(record) is Topic else f"--broker-id {_broker_id(record)}"
-            )
+            if type(record) is Topic:
+                flag = f"--topic {shlex.quote(record.name)}"
+            else:
+                flag = f"--broker-id {_broker_id(record)}"
             list_commands.append(f"zraft catalog partition list {flag}")
         if producers:
             counts.append(f"{producers:,} producer{'s' if producers > 1 else ''}")

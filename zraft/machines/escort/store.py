@@ -1,4 +1,8 @@
-"""The state machine ``escort``; the docstring of the package has its rules."""
+"""The state machine ``escort``; the docstring of the package has its rules.
+
+The escort is a formation of nodes that moves over a plane. The leader is its *head*. Every other member has a *place*,
+which is an offset from the head. In a *march*, the leader moves the formation to a goal, one step at a time.
+"""
 
 from collections import deque
 from collections.abc import Iterable, Iterator
@@ -214,7 +218,7 @@ class Escort:
 
     def _page(self, after: int) -> Page:
         forgotten = self._state.step - len(self._rows)
-        first = max(0, after - forgotten)
+        first = max(0, after - forgotten)  # The position in `_rows`, which lacks the oldest steps.
         rows = list(islice(self._rows, min(first, len(self._rows)), first + commands.PAGE_ROWS_MAX))
         return Page(rows, first + len(rows) < len(self._rows))
 

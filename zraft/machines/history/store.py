@@ -63,7 +63,7 @@ class History:
         end = min(first + PAGE_MAX, len(self._elections))
         if term is not None:
             is_found = first < end and self._elections[first].term == term
-            end = first + is_found  # The page has that one election, or none.
+            end = first + 1 if is_found else first  # The page has that one election, or none.
         return first, end
 
     def _leadership(self, position: int) -> Leadership:

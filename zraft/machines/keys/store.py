@@ -14,7 +14,10 @@ _encode = commands.encode
 
 
 class Keys:
-    """The keys of clients, and the tokens; `Numbering`."""
+    """The keys of clients, and the tokens with which nodes join. It is `Numbering`, to learn of a recovery by `leap`.
+
+    *The secret* is the shared secret of the nodes. It may do everything, and is not stored here.
+    """
 
     def __init__(self) -> None:
         self.by_public: dict[str, Key] = {}
@@ -39,6 +42,7 @@ class Keys:
             return _encode(self._revoke(decoded))
         if at.session:
             raise InvalidRequest("only the leader decides what has expired")
+        # The command is `Forget`. A key whose `ends_ms` is 0 never expires.
         self._keep([key for key in self.by_public.values() if not 0 < key.ends_ms <= decoded.now_ms])
         return _encode(None)
 
@@ -53,7 +57,8 @@ class Keys:
         ends_ms = command.now_ms + command.lasts_ms if command.lasts_ms else 0
         key = Key(command.name, command.public, command.role, command.prefix, command.now_ms, ends_ms)
         self.by_public[key.public] = self._by_name[key.name] = key
-        self.next_end_ms = min(filter(None, (self.next_end_ms, ends_ms)), default=0)
+        if ends_ms and (not self.next_end_ms or ends_ms < self.next_end_ms):
+            self.next_end_ms = ends_ms
         return key
 
     def _revoke(self, command: Revoke) -> Key | None:

@@ -91,6 +91,7 @@ def _joined(parts: list[Touched], level: int) -> Work[Touched]:
     for keys, removed in parts:
         own = sorted(keys) if removed and level >= WHOLE_TRANSACTIONS else []
         for start, end in removed:
+            # A clash if the range has more written keys than this operation itself writes in another branch.
             clashes = clashes or len(within(ordered, start, end)) > len(within(own, start, end))
             yield
     if clashes:

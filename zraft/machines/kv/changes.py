@@ -59,7 +59,9 @@ def read(space: KeySpace, query: WatchRest, term: int) -> Work[News]:
         found, found_bytes = yield from _wanted(changed, revision, query)
         size += found_bytes
         if size > NEWS_BYTES_MAX:
-            return News(changes, first, 0, term) if changes else _part(found, revision, term)
+            if changes:  # This revision follows in the next answer.
+                return News(changes, first, 0, term)
+            return _part(found, revision, term)
         changes += found
         first = revision + 1
     return News(changes, first, 0, term)
@@ -70,12 +72,14 @@ def _wanted(changed: Sequence[Change], revision: int, query: WatchRest) -> Work[
     found: list[_Change] = []
     size = 0
     to_skip = query.known if revision == query.first else 0
+    # The count starts at the revision, so that many short revisions in a row also reach a pause.
     for number, change in enumerate(changed, revision):
         if not number % SLICE_ITEMS:
             yield
         if size > NEWS_BYTES_MAX:
             break
-        if not is_in(query.ranges, change[0]):
+        key = change[0]
+        if not is_in(query.ranges, key):
             continue
         to_skip -= 1
         if to_skip < 0:
@@ -95,6 +99,5 @@ def _change(change: Change, revision: int, wants_previous: bool) -> _Change:
     key, before, after = change
     shown = after if after is not None else with_lease_field(KeyValue(key, b"", 0, revision, 0))
     fits = len(shown) + len(before or b"") <= NEWS_BYTES_MAX
-    return _Change(
-        msgspec.Raw(shown), after is None, msgspec.Raw(before) if wants_previous and before and fits else None
-    )
+    previous = msgspec.Raw(before) if wants_previous and before and fits else None
+    return _Change(msgspec.Raw(shown), removed=after is None, previous=previous)

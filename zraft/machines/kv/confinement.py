@@ -63,8 +63,12 @@ class Bounds(NamedTuple):
 
 def bounds_of(key: Key | None, user: User | None) -> list[Bounds]:
     """Return the `Bounds` of `key` and of `user`, for each of them that has a prefix."""
-    found = [Bounds(key, (key.prefix,))] if key is not None and key.prefix else []
-    return [*found, Bounds(user, user.prefixes)] if user is not None and user.prefixes else found
+    found = []
+    if key is not None and key.prefix:
+        found.append(Bounds(key, (key.prefix,)))
+    if user is not None and user.prefixes:
+        found.append(Bounds(user, user.prefixes))
+    return found
 
 
 def check(
@@ -77,7 +81,9 @@ def check(
     rule = rights.STORE[type(asked)]
     if key is not None and (refusal := rule.refusal(key)):
         raise AccessDenied(refusal)
-    for bounds in bounds_of(key, user) if asked != commands.REVISION else ():
+    if asked == commands.REVISION:  # This query shows no key, so a prefix does not restrict it.
+        return
+    for bounds in bounds_of(key, user):
         if not rule.with_prefix:
             raise AccessDenied(f"{bounds} has a prefix, and may not {rule.what}")
         yield from _check_within(asked, bounds._replace(has_once=has_once), leases)
@@ -162,7 +168,7 @@ def check_range(bounds: Bounds, start: bytes, end: bytes | None = None) -> None:
     if bounds.has_once and end is None and start.startswith(tuple(map(commands.once_key, bounds.prefixes))):
         return
     shown = printable(start[:_SHOWN_MAX])
-    if end in (None, start + b"\0"):
+    if end in (None, start + b"\0"):  # Both stand for a single key.
         asked = shown
     elif start.strip(b"\0"):
         asked = f"the range from {shown}"

@@ -122,10 +122,14 @@ class CostEstimate:
         if query.count_only:
             return
         yield from self._look_at_range(view, query)
+        # The bytes and keys at which the page ends: one byte beyond the limit, so that an excess shows.
         page_max = (self._bytes_max - self._read_bytes + 1, self._keys_max) if self._has_quota else None
         page = yield from ranges.read(self._space, query, 0, view, page_max)
-        self._read_bytes += sum(map(len, page.entries)) + (len(page.next or b"") if self._has_quota else 0)
-        if page.more and not 0 < query.limit == len(page.entries):  # A transaction has no second page.
+        self._read_bytes += sum(map(len, page.entries))
+        if self._has_quota:
+            self._read_bytes += len(page.next or b"")
+        has_reached_limit = query.limit > 0 and len(page.entries) == query.limit
+        if page.more and not has_reached_limit:  # A transaction has no second page.
             more = "" if self._has_quota else f", which may also have more than {ranges.LOOKED_AT_MAX:,} keys"
             raise reads_too_much(self._bytes_max, more)
         # Below level 3, a page by key may end sooner here: it also looks at the keys that are to be removed.
@@ -136,13 +140,19 @@ class CostEstimate:
         self._change(1)
         old = self._draft.entry(step.key)
         revision = self._space.revision + 1
-        self._read_bytes += len(old) if old and step.previous else 0
+        if old and step.previous:
+            self._read_bytes += len(old)
         value, *lease_and_deadline = kept_by(step, old, self._deadline_ms)
         if self._has_quota and step.keep_value:
             self.kept_bytes += len(value)
             self._look_at(len(value) // BYTES_PER_KEY)
         kept = None if old is None else decode_kept(old)
-        created, version = (revision, 1) if kept is None else (kept.create_revision, kept.version + 1)
+        if kept is None:
+            created = revision
+            version = 1
+        else:
+            created = kept.create_revision
+            version = kept.version + 1
         self._draft.write(step.key, encoded(KeyValue(step.key, value, created, revision, version, *lease_and_deadline)))
         self._growth += size_of_entry(step.key, len(value), *lease_and_deadline) - self._space.size_of_key(step.key)
 
@@ -167,7 +177,8 @@ class CostEstimate:
         history = self._space.history
         assert history is not None, "called below feature level 1"
         is_cheap = self._has_quota and query.end is None
-        self._look_at(1 if is_cheap else 1 + (self._changed + history.count_after(query.revision)) // CHANGES_PER_KEY)
+        later_changes = 0 if is_cheap else self._changed + history.count_after(query.revision)
+        self._look_at(1 + later_changes // CHANGES_PER_KEY)
         return view_at(self._space, query.revision)
 
     def _look_at_range(self, view: View, query: Range) -> Work[None]:

@@ -38,4 +38,5 @@ class Deadlines:
     def due(self, time_ms: int) -> list[bytes]:
         """Return the keys whose deadline has come, the earliest first, and at most `EXPIRED_MAX`."""
         end = (time_ms + 1).to_bytes(_TIME_BYTES)
-        return [each[_TIME_BYTES:] for each in takewhile(end.__gt__, islice(self._ordered.since(b""), EXPIRED_MAX))]
+        earliest = islice(self._ordered.since(b""), EXPIRED_MAX)
+        return [each[_TIME_BYTES:] for each in takewhile(end.__gt__, earliest)]  # Those that sort before `end`.

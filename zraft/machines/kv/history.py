@@ -127,6 +127,7 @@ class History:
             block = self._open_block()
             size = self.bytes
             count = 0
+            # While compacted revisions remain, a sweep follows each put.
             size_max = 0 if self.first < self.compacted else self.bytes_max
             note = block.replaced.setdefault
             for key, before, _after in puts:  # Up to the put after which `finish` would sweep.
@@ -180,13 +181,17 @@ class History:
         return len(loose) + sum(block.count for block in blocks)
 
     def _after(self, revision: int) -> tuple[list[Change], list[_Block]]:
-        """Return the changes after a revision up to the end of its block, and the later blocks."""
+        """Return the changes after a revision up to the end of its block, and the later blocks.
+
+        The first are called *loose*, since no index covers just them: that of their block has earlier changes too.
+        """
         blocks = self._blocks[self._place(revision + 1) :]
         if not blocks or blocks[0].first > revision:
             return [], blocks
         own, *later = blocks
         rest = own.revisions[revision + 1 - own.first :]
-        return list(chain(*rest, () if later else self.unfinished)), later
+        unfinished = () if later else self.unfinished  # They belong to the last block.
+        return list(chain(*rest, unfinished)), later
 
     def _place(self, revision: int) -> int:
         """Return the position of the block that has a revision, or of the nearest one."""
@@ -215,12 +220,15 @@ class History:
                 break
             first += 1
             removed += len(changes)
-            # As `size_of`, without a call for each put.
-            size -= len(changes[0][1] or b"") + CHANGE_BYTES if len(changes) == 1 else size_of(changes)
+            if len(changes) == 1:  # The same as `size_of`, without a call for each put.
+                size -= len(changes[0][1] or b"") + CHANGE_BYTES  # Item 1 of a change is the entry before it.
+            else:
+                size -= size_of(changes)
         if first != self.first:
             self._drop_before(first)
             self.first = first
             self.bytes = size
+            # If no revision is left, `first` is the next one, and the current one can still be read.
             self.compacted = max(self.compacted, first if self._blocks else first - 1)
 
     def _drop_before(self, first: int) -> None:
@@ -291,7 +299,7 @@ def _parts(first: int, revisions: list[Sequence[Change]]) -> Iterator[HistoryPar
     for revision, changes in enumerate(revisions, first):
         for key, before, _after in changes:
             found.append(_SavedChange(revision, key, before))
-            size += len(key) + len(before or b"") + 10
+            size += len(key) + len(before or b"") + 10  # About 10 bytes for the revision and the headers.
             if size > _PART_BYTES:
                 yield HistoryPart(found)
                 found = []

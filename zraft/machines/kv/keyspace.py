@@ -171,7 +171,9 @@ class KeySpace:
     @property
     def present_revision(self) -> int:
         """The newest revision, also if it is not finished."""
-        return self.revision + bool(self.history is not None and self.history.unfinished)
+        if self.history is not None and self.history.unfinished:
+            return self.revision + 1
+        return self.revision
 
     @property
     def compacted(self) -> int:

@@ -22,9 +22,10 @@ def merged(ranges: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
     """Return the same keys as ranges in order that do not overlap."""
     found: list[tuple[bytes, bytes]] = []
     for start, end in sorted(ranges):
-        if found and (not found[-1][1] or start <= found[-1][1]):
+        if found and (not found[-1][1] or start <= found[-1][1]):  # The last range is unbounded, or reaches this one.
             last_start, last_end = found[-1]
-            found[-1] = last_start, b"" if not last_end or not end else max(last_end, end)
+            joint_end = b"" if not last_end or not end else max(last_end, end)
+            found[-1] = last_start, joint_end
         else:
             found.append((start, end))
     return found
@@ -33,7 +34,10 @@ def merged(ranges: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
 def is_in(ranges: Sequence[tuple[bytes, bytes]], key: bytes) -> bool:
     """Return whether a key is in one of some ranges, which are in order and do not overlap."""
     at = bisect_right(ranges, key, key=_START) - 1
-    return at >= 0 and (key < ranges[at][1] or not ranges[at][1])
+    if at < 0:
+        return False
+    end = ranges[at][1]
+    return key < end or not end
 
 
 def stem_of(start: bytes, end: bytes) -> bytes:
@@ -82,7 +86,7 @@ class RangeIndex(Generic[Owner]):
         A range can contain a key only if its owner is yielded for that key.
         """
         for length in sorted(self._lengths):  # Stems are added in the order of a set, which differs in each process.
-            stems = list(map(itemgetter(slice(length)), keys))
+            stems = list(map(itemgetter(slice(length)), keys))  # A fast form of ``key[:length]`` for each key.
             if self._owners.keys().isdisjoint(stems):
                 continue
             places: defaultdict[bytes, list[int]] = defaultdict(list)

@@ -1,4 +1,8 @@
-"""Reads ranges of keys: as of one revision, sorted, filtered and in pages."""
+"""Reads ranges of keys: as of one revision, sorted, filtered and in pages.
+
+A `View` has the entries as of one revision, and yields them in short slices. A bare ``yield`` lets the node pause. A
+`Kept` is an entry whose key and value are not decoded. A query's *bounds* are its limits on the revisions of entries.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
@@ -129,7 +133,8 @@ def _is_wanted(kept: Kept, query: Range) -> bool:
 
 def _lies_in(revision: int, bounds: tuple[int, int]) -> bool:
     """Return whether a revision lies within inclusive bounds; an upper bound of 0 means none."""
-    return bounds[0] <= revision and (revision <= bounds[1] or not bounds[1])
+    lowest, highest = bounds
+    return lowest <= revision and (revision <= highest or not highest)
 
 
 def _without_value(kept: Kept) -> Kept:
@@ -144,11 +149,13 @@ def _sorted(view: View, query: Range) -> Work[Iterator[Kept]]:
     """
     field = field_of(query.order)
     has_bounds = query.changed != (0, 0) or query.created != (0, 0)
+    # A run is a sorted list of pairs: the value of the field, and the entry.
     runs: list[list[tuple[Any, Kept]]] = []
     for part in view.slices(query.key, end_of(query.key, query.end)):
         found = [decode_kept(entry) for _, entry in part if entry is not None]
         run = []
-        for kept in [kept for kept in found if _is_wanted(kept, query)] if has_bounds else found:
+        wanted = [kept for kept in found if _is_wanted(kept, query)] if has_bounds else found
+        for kept in wanted:
             run.append((field(kept), kept))
             if query.order == Field.VALUE and len(kept.value) > LONG_BYTES:
                 yield

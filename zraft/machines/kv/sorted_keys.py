@@ -40,13 +40,14 @@ class SortedKeys:
         number = bisect_right(self._bounds, key) - 1
         row = self._rows[number]
         del row[bisect_left(row, key)]
-        if not row and number:
+        if not row and number:  # The first row stays, even if it is empty.
             del self._rows[number], self._bounds[number]
 
     def since(self, key: bytes) -> Iterator[bytes]:
         """Return all keys from `key` on, in order; `key` itself only if it is in the set."""
         number, at = self._place(key)
-        return chain(islice(self._rows[number], at, None), chain.from_iterable(islice(self._rows, number + 1, None)))
+        rest_of_row = islice(self._rows[number], at, None)
+        return chain(rest_of_row, chain.from_iterable(islice(self._rows, number + 1, None)))
 
     def before(self, key: bytes) -> Iterator[bytes]:
         """Yield all keys before `key`, the last one first; with an empty `key`, all keys."""

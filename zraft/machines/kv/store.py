@@ -11,6 +11,10 @@ references.
 **Limits.** The limits for keys and values are part of the replicated state. A node may replay the log under a different
 configuration than before, and must reach the same result. So the configured limits take effect through a command that
 the leader proposes. So does the quota (`zraft.machines.quota`).
+
+**Terms.** A method that returns `Work` is a generator, and each bare ``yield`` in it lets the node pause. A *deadline*
+is the cluster time at which the TTL of a key ends. The *live view* hides the keys whose deadline has passed, until the
+leader has removed them. A *sweep* frees old history. A `Key` is a client's access key, not a key of the store.
 """
 
 import re
@@ -215,7 +219,11 @@ class KeyValueStore:
         return finish(self.applying(command, at))
 
     def applying(self, command: bytes, at: Applied) -> Work[bytes]:
-        """Carry out a `commands.Command`. Until that is done, the store must not be used otherwise."""
+        """Carry out a `commands.Command`. Until that is done, the store must not be used otherwise.
+
+        The steps: decode the command, unwrap its user and its TTL, check the sender's rights, remove the expired keys
+        that it would see, and dispatch it. A command whose feature level has not begun is refused as unknown.
+        """
         try:
             user, command = commands.without_user(command) if at.feature_level >= USERS else (None, command)
             decoded = _decode_command(command)
@@ -255,12 +263,18 @@ class KeyValueStore:
             return None
         if prefix and not all(put.key.startswith(prefix) for put in puts):
             return None
-        keys = [len(put.key) for put in puts]
-        values = [len(put.value) for put in puts]
-        if not min(keys) or max(keys) > self.limits.key_bytes_max or max(values) > self.limits.value_bytes_max:
+        key_sizes = [len(put.key) for put in puts]
+        value_sizes = [len(put.value) for put in puts]
+        if (
+            not min(key_sizes)
+            or max(key_sizes) > self.limits.key_bytes_max
+            or max(value_sizes) > self.limits.value_bytes_max
+        ):
             return None
         # While the quota is waived, each put has to ask it: the waiver may end between two of them.
-        if self.quota.inherited_bytes or not self.quota.has_room(2 * sum(keys) + sum(values) + KEY_BYTES * len(puts)):
+        if self.quota.inherited_bytes or not self.quota.has_room(
+            2 * sum(key_sizes) + sum(value_sizes) + KEY_BYTES * len(puts)  # The growth if all keys are new.
+        ):
             return None
         first = self.space.revision + 1
         self.space.put_each(puts)
@@ -359,9 +373,14 @@ class KeyValueStore:
 
     def _remove_expired(self, command: Command, live: LiveView) -> Work[None]:
         """Remove the expired keys that a command would see, so that it agrees with reads."""
-        spans = [(command.key, command.key + b"\0")] if isinstance(command, Delete | CompareAndSet) else []
+        if isinstance(command, Transaction):
+            spans = yield from transactions.spans_of(command)
+        elif isinstance(command, Delete | CompareAndSet):
+            spans = [(command.key, command.key + b"\0")]  # The range with only this key.
+        else:
+            spans = []
         expired: list[bytes] = []
-        for span in (yield from transactions.spans_of(command)) if isinstance(command, Transaction) else spans:
+        for span in spans:
             for part in live.slices(*span):
                 self.effort += len(part)
                 expired += [key for key, entry in part if entry is None]
@@ -417,7 +436,8 @@ class KeyValueStore:
         history = self.space.history
         assert history is not None, "called below feature level 1"
         is_new = self._has_quota and history.compacted == 1  # As in etcd, its first revision can be compacted.
-        ranges.check_revision(self.space, revision, history.compacted + (not is_new))
+        oldest = history.compacted if is_new else history.compacted + 1
+        ranges.check_revision(self.space, revision, oldest)
         history.compact(revision)
 
     # -- queries -------------------------------------------------------------------------------------------------------
@@ -464,7 +484,8 @@ class KeyValueStore:
                 is_full = size >= commands.PAGE_BYTES_MAX or (limit and len(entries) == limit)
                 if is_full or not key.startswith(prefix):
                     return _Page(entries, self.space.revision, key.startswith(prefix))
-                if entry := self.space.entries[key] if live is None else live.entry(key):
+                entry = self.space.entries[key] if live is None else live.entry(key)
+                if entry:
                     entries.append(msgspec.Raw(entry))
                     size += len(entry)
             yield
@@ -521,7 +542,7 @@ class KeyValueStore:
         quota = self.quota.bytes_max, self.quota.inherited_bytes
         head = _QuotaHead(*fields, *quota) if self._has_quota else _LongHead(*fields)
         leases = iter([(number, lease.seconds, lease.owner, lease.user) for number, lease in space.leases.items()])
-        parts = iter(lambda: list(islice(leases, _LEASES_PER_PART)), [])
+        parts = iter(lambda: list(islice(leases, _LEASES_PER_PART)), [])  # Lists of leases, until one is empty.
         return _chunks(head, entries, chain(map(_lease_part, parts), history.parts()))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -532,6 +553,7 @@ class KeyValueStore:
         rest: list[_Rest] = []
 
         def entries() -> Iterator[KeyValue]:
+            """Yield the entries. The first chunk after them is put into `rest`."""
             for chunk in remaining:
                 if chunk[0] in _MAP:
                     rest.append(_decode_rest(chunk))
@@ -575,7 +597,7 @@ def _encoded_page(page: _Page | ranges.RangePage, live: LiveView | None) -> byte
 
 def _deadline(ttl_ms: int, at: Applied) -> int:
     """Return the cluster time at which a TTL ends; 0 for no TTL."""
-    return ttl_ms and at.time_ms + ttl_ms
+    return at.time_ms + ttl_ms if ttl_ms else 0
 
 
 def _lease_part(leases: list[tuple[int, int, str, str]]) -> _LeasePart:

@@ -2,6 +2,10 @@
 
 A transaction happens as a whole or not at all. So everything that could fail is checked before the first change. As in
 etcd, the conditions of nested transactions are compared before anything runs, too.
+
+A method that returns `Work` is a generator, and each bare ``yield`` in it lets the node pause. A *step* is an operation
+other than a nested transaction. `WHOLE_TRANSACTIONS` and `QUOTA` are the feature levels 2 and 3. The limits of each
+level stay, since a log is replayed at the levels at which it was written.
 """
 
 from collections import Counter
@@ -122,8 +126,12 @@ class Run:
         for condition in transaction.conditions:
             holds = holds and (yield from self._holds(condition))
         steps: list[Step | Branch] = []
-        for step in transaction.then if holds else transaction.otherwise:
-            steps.append((yield from self._choose(step)) if isinstance(step, Transaction) else step)
+        operations = transaction.then if holds else transaction.otherwise
+        for step in operations:
+            if isinstance(step, Transaction):
+                steps.append((yield from self._choose(step)))
+            else:
+                steps.append(step)
         return Branch(holds, steps)
 
     def _holds(self, condition: Condition) -> Work[bool]:
@@ -209,7 +217,8 @@ class Run:
         while part := View(space).first_keys(step.key, end):
             gone = [entry for key in part if (entry := space.remove(key)) is not None]
             count += len(gone)
-            previous += map(msgspec.Raw, gone if step.previous else ())
+            if step.previous:
+                previous += map(msgspec.Raw, gone)
             yield
         self._removed += count
         return _Removed(count, previous, space.present_revision)
@@ -217,7 +226,8 @@ class Run:
     def _write(self, step: Write) -> _Written:
         old = self._space.entries.get(step.key)
         self._space.put(step.key, *kept_by(step, old, self._deadline_ms))
-        return _Written(msgspec.Raw(old) if old is not None and step.previous else None, self._space.present_revision)
+        previous = msgspec.Raw(old) if old is not None and step.previous else None
+        return _Written(previous, self._space.present_revision)
 
 
 def spans_of(transaction: Transaction) -> Work[list[tuple[bytes, bytes]]]:
@@ -269,6 +279,7 @@ def _check_estimates(space: KeySpace, steps: list[Step]) -> Work[None]:
         if isinstance(step, Range):
             size += sum(map(len, (yield from ranges.read(space, step, 0)).entries))
         elif isinstance(step, Write):
+            # A `Range` of the same transaction may read the written value.
             size += len(step.value) if any(isinstance(each, Range) for each in steps) else 0
             size += len(space.entries.get(step.key, b"")) if step.previous else 0
         elif step.previous:

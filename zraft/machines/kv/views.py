@@ -32,7 +32,9 @@ class View:
         """Yield the keys of a range that this view or the store has, in order, and a few at a time."""
         entry_of = self.entry
         present = self._space.entries
-        for keys in [[start]] if end == start + b"\0" else sliced(self._keys(start, end, descending)):
+        is_single_key = end == start + b"\0"
+        parts = [[start]] if is_single_key else sliced(self._keys(start, end, descending))
+        for keys in parts:
             yield [(key, entry) for key in keys if (entry := entry_of(key)) is not None or key in present]
 
     def count(self, start: bytes, end: bytes) -> Work[int]:
@@ -67,7 +69,7 @@ class View:
     def _present_keys(self, start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
         keys = self._space.keys
         if descending:
-            return takewhile(start.__le__, keys.before(end))
+            return takewhile(start.__le__, keys.before(end))  # While ``start <= key``.
         return takewhile(end.__gt__, keys.since(start)) if end else keys.since(start)
 
     def _with_present_keys(
@@ -76,8 +78,11 @@ class View:
         """Merge the store's keys in a range with those in the sorted lists `others`, without duplicates."""
         present = self._present_keys(start, end, descending)
         found = ((keys, within(keys, start, end)) for keys in others)
+        # For each of the other lists, an iterator over its keys within the range.
         more = [map(keys.__getitem__, places[::-1] if descending else places) for keys, places in found if places]
-        return (key for key, _ in groupby(merge(present, *more, reverse=descending))) if more else present
+        if more:
+            return (key for key, _ in groupby(merge(present, *more, reverse=descending)))  # `groupby` drops duplicates.
+        return present
 
 
 class LiveView(View):
@@ -173,9 +178,8 @@ class Draft(View):
         count = keys.count(start, end) + len(within(self._new, start, end))
         for removed_start, removed_end in self.removed:
             # Subtract the overlap of both ranges; an empty end is no bound.
-            count -= keys.count(
-                max(start, removed_start), min(end, removed_end) if end and removed_end else end or removed_end
-            )
+            overlap_end = min(end, removed_end) if end and removed_end else end or removed_end
+            count -= keys.count(max(start, removed_start), overlap_end)
         yield
         return count
 

@@ -7,6 +7,14 @@ node, whatever a newer class has written into it before.
 
 The exact codec is enabled in the same way. Until then commands, snapshots and digests follow the `legacy` rules. Until
 graphs and the newer types are enabled, the `Rules` of zraft 0.11 apply.
+
+Terms:
+
+* The *exact* codec round-trips a value or refuses it. The *legacy* codec is plain MessagePack, which loses some types.
+* A *graph* is the exact codec's format since zraft 0.12, in which a large shared object is written only once.
+* A *shape* is a compiled annotation. A *root* is a top-level value to encode, with its name and its shape.
+* A *record* is a Struct, dataclass or model. It is *flattened* if it is stored as a dict, for lack of an annotation.
+* A *doubt* is an iterator, function or cache, of which the codec cannot tell whether it round-trips.
 """
 
 import gc
@@ -115,6 +123,7 @@ class Adapter:
         """Whether the state comes from the legacy codec, so that nodes may differ; see `zraft.machines.migration`."""
         self.is_exact = True
         """Whether the exact codec is enabled, instead of the legacy codec."""
+        # This sets the attributes that say what is enabled; that method describes them.
         self._enable_schema(self.schema)
         self.state: Replicated = self._first_state()
         """The replicated state: the instance of the user's class."""
@@ -131,7 +140,9 @@ class Adapter:
             table, writer = checked.write([(name, state, self._shape)], always_compares=True)
         except Refused:
             return state  # The class loads all the same, and its first snapshot says what is wrong.
-        return state if writer.flattened else read(table, [(name, self._shape)])[0]
+        if writer.flattened:  # Reading it back would turn records into dicts.
+            return state
+        return read(table, [(name, self._shape)])[0]
 
     # -- calls ---------------------------------------------------------------------------------------------------------
 
@@ -141,6 +152,7 @@ class Adapter:
         method = self._commands.get(request.method)
         if method is None:
             raise schema_not_enabled(command_name(request.method))
+        # The request lists the optional parts of the schema that it needs. All of them must be enabled.
         for name in request.uses:
             if name not in self._names:
                 raise schema_not_enabled(name)
@@ -149,7 +161,8 @@ class Adapter:
                 raise schema_not_enabled(name)
         if AT.get(None) is not at:
             AT.set(at)
-        return self._call(method, request, request.codec if self.is_exact else LEGACY_CODEC)
+        codec = request.codec if self.is_exact else LEGACY_CODEC
+        return self._call(method, request, codec)
 
     def query(self, query: bytes) -> bytes:
         """Answer a query. Nodes need not agree on its bytes, so its codec need not be enabled."""
@@ -160,11 +173,11 @@ class Adapter:
             raise InvalidRequest(f"the class {self._kind.__name__} on this node has no query {request.method}")
         if method.since > self._version:
             raise schema_not_enabled(f"version {method.since}")
-        reads = QueryPlace.time_reads[0]
+        reads_before = QueryPlace.time_reads[0]  # A counter of the reads of ``self.at.time_ms``.
         try:
             return self._call(method, request, request.codec)
         finally:
-            self.has_read_time = QueryPlace.time_reads[0] != reads and not request.is_watched
+            self.has_read_time = QueryPlace.time_reads[0] != reads_before and not request.is_watched
 
     def stand_at(self, at: Applied) -> None:
         """Set the log position and cluster time that the next queries see as ``self.at``."""
@@ -188,7 +201,8 @@ class Adapter:
             raise  # It depends on the node, so it is no answer, even if the class declares Exception.
         except Exception as error:
             if isinstance(error, ZoneInfoNotFoundError) and self._stops_for_zones(method, request) and not zone_keys():
-                raise MissingZone(str(error.args[0]).rpartition(" ")[2]) from error
+                zone_name = str(error.args[0]).rpartition(" ")[2]  # The message ends with the name.
+                raise MissingZone(zone_name) from error
             declared = [each for each in type(error).__mro__ if self._is_declared(each, method)]
             if not declared:
                 raise
@@ -229,8 +243,9 @@ class Adapter:
 
     def missing_zone(self, commands: list[bytes]) -> str:
         """Return a time zone that the commands use and this host lacks, or "". A leader appends no such command."""
-        may_have_times = b"time" in b"".join(commands)  # A column of times has that word in its kind.
-        for command in commands if may_have_times else ():
+        if b"time" not in b"".join(commands):  # An encoded column of times has that word in its kind.
+            return ""
+        for command in commands:
             with suppress(InvalidRequest):  # All nodes refuse that command.
                 if zones := _missing_zones(self._request(command)):
                     return zones[0]
@@ -243,10 +258,10 @@ class Adapter:
         try:
             arguments = method.decode_exact(request.exact)
         except WrongArgument as error:
-            if self._stops_for_zones(method, request) and (
-                zones := list(filter(_ZONE.fullmatch, _missing_zones(request)))
-            ):
-                raise MissingZone(zones[0]) from error
+            if self._stops_for_zones(method, request):
+                zones = list(filter(_ZONE.fullmatch, _missing_zones(request)))
+                if zones:
+                    raise MissingZone(zones[0]) from error
             raise
         for name in arguments.keys() & request.exact.doubts:
             self.doubt_warning.note_call(f"an iterator or function in the argument {name} of {method.name}")
@@ -261,6 +276,7 @@ class Adapter:
 
     def _raised(self, method: Method, error: Exception, declared: list[type], rules: Rules) -> bytes:
         """Encode a declared exception as an answer."""
+        # Only a command's answer is limited to what is enabled. None stands for all names.
         names, left_out = (self._names, self._left_out) if method.is_command else (None, ())
         raised, flattened = self.interface.errors.write(error, declared, names, left_out, rules)
         if flattened:
@@ -331,7 +347,10 @@ class Adapter:
 
     def snapshot(self) -> Iterator[bytes]:
         """Serialize the state in chunks. Raises TypeError if it would not round-trip: the log must be kept then."""
-        head, data = self._written() if self.is_exact else self._legacy.write(self.state, self._left_out)
+        if self.is_exact:
+            head, data = self._written()
+        else:
+            head, data = self._legacy.write(self.state, self._left_out)
         chunks = (data[start : start + CHUNK_BYTES] for start in range(0, len(data), CHUNK_BYTES))
         return chain([head] if head else [], chunks)
 
@@ -403,10 +422,12 @@ class Adapter:
         """Derive from a schema which version, codec, commands and fields are enabled."""
         self._version = schema.version
         self._names = schema.all_names
+        """The names of all enabled parts, such as "the command put" or "Order.price"."""
         self.is_exact = EXACT in self._names
         self._has_graphs = GRAPHS in self._names
         self._commands = {each.name: each for each in self.interface.commands if command_name(each.name) in self._names}
         self._left_out = {(record, field.name) for record, field in self.offer.new_fields(schema)}
+        """The fields that are not enabled yet, each as its record class and its name."""
 
 
 @cache

@@ -53,11 +53,13 @@ def mistakes_in(annotation: Any, where: str, *, is_replicated: bool = True, is_s
     """Yield why values of a type cannot be stored, each with the fix. Sets are refused only if `is_replicated`."""
     parts = list(parts_of(type_info(annotation), where))
     for place, part in parts:
-        if not is_state or part is not parts[0][1]:  # The state gets copies of its defaults.
+        # The first part is the annotated type itself. If that is the state, it gets copies of its defaults.
+        if not is_state or part is not parts[0][1]:
             yield from _shared_defaults(part, place)
         if is_replicated and isinstance(part, types.SetType | types.FrozenSetType):
             yield f"{place}: {NO_SET}{OR_ORDERED_SET}"
         elif isinstance(part, Unusable):
+            # The place is followed by ".field" if the field at fault is known.
             yield f"{place}{part.field and '.'}{part.field}: the type annotation cannot be used: {part.why}"
         elif isinstance(part, types.CustomType) and part.cls is not object and not is_textual(part.cls):
             name = getattr(part.cls, "__name__", str(part.cls))
@@ -67,7 +69,8 @@ def mistakes_in(annotation: Any, where: str, *, is_replicated: bool = True, is_s
 def conversion_for(kind: type) -> str:
     """Return advice for an error message on converting a numpy value or a subclass of a primitive; otherwise ""."""
     if kind.__module__.partition(".")[0] == "numpy":
-        return f"; convert numpy's {kind.__name__} with {'.tolist()' if kind.__name__ == 'ndarray' else '.item()'}"
+        method = ".tolist()" if kind.__name__ == "ndarray" else ".item()"
+        return f"; convert numpy's {kind.__name__} with {method}"
     base = next((each for each in kind.__mro__[1:] if each in PLAIN), None)
     needs_no_conversion = base is None or kind in PLAIN or issubclass(kind, enum.Enum)
     return "" if needs_no_conversion else f"; convert it with {getattr(base, '__name__', '')}(value)"
@@ -109,6 +112,7 @@ def kinds_in(info: types.Type, within: tuple[type, ...] = ()) -> set[str]:
         case types.LiteralType():
             return set(map(repr, info.values))
         case types.NamedTupleType() | types.TypedDictType() | types.StructType(array_like=True):
+            # The names of the fields that a value must have, and the kinds within each field.
             fixed = [each.encode_name for each in info.fields if each.required or type(info) is not types.TypedDictType]
             inner = [] if info.cls in within else [kinds_in(each.type, (*within, info.cls)) for each in info.fields]
             return {f"({', '.join(fixed)})"}.union(*inner)
@@ -124,7 +128,8 @@ def default_kinds(default: Any) -> set[str]:
     if default is msgspec.NODEFAULT:
         return set()
     try:
-        default = {"maxlen": default.maxlen, "items": list(default)} if type(default) is deque else default
+        if type(default) is deque:
+            default = {"maxlen": default.maxlen, "items": list(default)}
         text = msgspec.json.encode(default, order="deterministic").decode()
     except UNSTORABLE:  # For example a sentinel, which stands for no value.
         return set()
@@ -155,6 +160,7 @@ def _is_shared(default: Any) -> bool:
 
 def copy_defaults(record: msgspec.Struct) -> None:
     """Give a Struct copies of those defaults that it still shares with its class, such as ``deque()``."""
+    # The defaults belong to the last fields, so the two are paired from the end.
     for name, default in zip(reversed(record.__struct_fields__), reversed(record.__struct_defaults__), strict=False):
         if _is_shared(default) and getattr(record, name) is default:
             set_field(record, name, deepcopy(default))
@@ -184,7 +190,11 @@ def without(value: Any, records: Records, is_left_out: Callable[[type, types.Fie
 
 
 def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> None:
-    """Reset `fields` to their defaults in all records within `whole`, which may be cyclic or violate annotations."""
+    """Reset `fields` to their defaults in all records within `whole`, which may be cyclic or violate annotations.
+
+    The walk only collects what to do. Then the fields are reset, and the dicts and sets whose keys may be records are
+    filled again.
+    """
     waiting = [whole]
     seen = set[int]()
     changes: list[tuple[Any, types.Field]] = []
@@ -194,8 +204,10 @@ def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> 
         if not (isinstance(value, (*SEQUENCE, dict)) or type(value) in records) or id(value) in seen:
             continue
         seen.add(id(value))
-        if isinstance(value, (*SEQUENCE, dict)):
-            waiting += (*value, *value.values()) if isinstance(value, dict) else value
+        if isinstance(value, dict):
+            waiting += (*value, *value.values())
+        elif isinstance(value, SEQUENCE):
+            waiting += value
         if isinstance(value, dict | OrderedSet) and not PLAIN.issuperset(map(type, value)):
             to_rehash.append((value, list(value.items() if isinstance(value, dict) else value)))
         for field in records.get(type(value), ()):
@@ -205,7 +217,7 @@ def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> 
                 changes.append((value, field))
     for record, field in changes:
         set_field(record, field.name, default_of(field))
-        getattr(record, models.FIELDS_SET, set()).discard(field.name)
+        getattr(record, models.FIELDS_SET, set()).discard(field.name)  # pydantic notes which were given.
     for container, contents in to_rehash:  # The hash of a key may have changed.
         container.clear()
         container.update(dict(contents) if isinstance(container, dict) else contents)

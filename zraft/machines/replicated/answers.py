@@ -4,7 +4,10 @@ An answer is an array of a tag and a payload. In the exact codec, the tag is a `
 text: empty for a result, or else the name of an exception, whose payload is ``[args, attributes]``.
 
 Nodes compare the bytes of answers, so those must not depend on which objects are shared. So a result has no `Links`,
-and the `Graph` of a command's result merges all equal objects into one.
+the codec's note of which copies are one object. Where a command's result is written as a `Graph`, which has each large
+object once, all equal objects are merged into one.
+
+A *shape* is a compiled annotation. A value is *flattened* if it arrives in plain types, such as a dataclass as a dict.
 """
 
 import sys
@@ -85,8 +88,13 @@ class Errors:
         return [each for name, each in self._subclasses().items() if name == each.__name__]
 
     def _subclasses(self) -> dict[str, type]:
-        found = (subclasses_of(each, self._name_of) for each in self.declared.values())
-        return {name: kind for each in found for name, kind in each.items() if name not in self.declared}
+        """Return the subclasses of all declared exceptions, by the name under which each is sent."""
+        found = {}
+        for base in self.declared.values():
+            for name, kind in subclasses_of(base, self._name_of).items():
+                if name not in self.declared:
+                    found[name] = kind
+        return found
 
     def _name_of(self, kind: type) -> str:
         """Return the name under which an exception class is sent.
@@ -111,6 +119,7 @@ class Errors:
 
         A subclass that is not in `enabled` counts as its base, as on the nodes that lack it. None enables all names.
         """
+        # The error's class and its bases up to the declared ones, the nearest first. It is sent as ``kinds[0]``.
         family = [each for each in type(error).__mro__ if issubclass(each, tuple(declared))]
         kinds = [each for each in family if self._is_enabled(each, declared, enabled)]
         raised = Raised([self._name_of(each) for each in kinds], [], {}, [])
@@ -119,7 +128,7 @@ class Errors:
 
         def part(name: str, value: Any, annotated: Iterable[str]) -> Part:
             """Encode a value under the first annotation that fits, else under `Any`, else as a plain stand-in."""
-            for annotation in (*annotated, ""):
+            for annotation in (*annotated, ""):  # The empty name stands for `Any`.
                 roots = [(f"{kinds[0].__name__}.{name}", value, shapes.get(annotation, ANY))]
                 try:
                     written, writer = checked.write(roots, left_out=left_out, has_links=False, rules=rules)
@@ -133,20 +142,20 @@ class Errors:
             flattened[refusal.path] = type(value)
             if stand_in != _placeholder(value):
                 raised.notes.append(f"{refusal}; it has arrived in plain types")
-            return Part(
-                "", msgspec.Raw(encode(checked.write([(name, stand_in, ANY)], has_links=False, rules=rules)[0]))
-            )
+            plain_table = checked.write([(name, stand_in, ANY)], has_links=False, rules=rules)[0]
+            return Part("", msgspec.Raw(encode(plain_table)))
 
         has_details = rules.is_current and models.is_validation_error(type(error))
-        raised.args = [
-            part("args", each, shapes) for each in (models.arguments_of(error) if has_details else error.args)
-        ]
+        arguments = models.arguments_of(error) if has_details else error.args
+        # An argument has no name, so it may fit any annotation. An attribute tries only that of its own name.
+        raised.args = [part("args", each, shapes) for each in arguments]
         raised.attributes = {
             name: part(name, each, {name} & shapes.keys()) for name, each in _attributes(error).items()
         }
         return raised, flattened
 
     def _is_enabled(self, kind: type, declared: list[type], enabled: Container[str] | None) -> bool:
+        """Return whether an exception class may be sent. A library's class is in no schema, so it always may."""
         is_foreign = self._name_of(kind) != kind.__name__
         return enabled is None or kind in declared or is_foreign or subclass_name(kind) in enabled
 
@@ -222,10 +231,11 @@ def rebuilt(kind: Any, args: list[Any], attributes: Mapping[str, Any]) -> Except
 
 def _without_new(kind: Any) -> Exception:
     """Instantiate an exception class without its own `__new__`; if that fails, instantiate its nearest base."""
-    for maker, made in ((base, each) for each in kind.__mro__ for base in each.__mro__):
-        with suppress(TypeError):
-            if isinstance(error := maker.__new__(made), Exception):
-                return error
+    for made in kind.__mro__:
+        for maker in made.__mro__:
+            with suppress(TypeError):
+                if isinstance(error := maker.__new__(made), Exception):
+                    return error
     raise AssertionError("Exception itself takes no arguments")
 
 

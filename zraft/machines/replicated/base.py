@@ -64,7 +64,7 @@ def command(method: Any = None, /, *, since: int = 1) -> Any:
 
     `since` is the `version` of the class that introduced the method. Calls are refused until all nodes have it.
     """
-    mark = partial(_marked, Mark(True, since))
+    mark = partial(_marked, Mark(is_command=True, since=since))
     return mark if method is None else mark(method)
 
 
@@ -74,7 +74,7 @@ def query(method: Callable[Concatenate[Any, Parameters], Result], /) -> Query[Pa
 def query(*, since: int = 1) -> _MarksQuery: ...
 def query(method: Any = None, /, *, since: int = 1) -> Any:
     """Mark a method that only reads the state. It sees every command that has returned. `since` is as in `command`."""
-    mark = partial(_marked, Mark(False, since))
+    mark = partial(_marked, Mark(is_command=False, since=since))
     return mark if method is None else mark(method)
 
 

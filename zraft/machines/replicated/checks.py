@@ -67,7 +67,9 @@ def _mistakes_in_attributes(kind: Any) -> Iterator[str]:
 def _mistakes_in_fields(kind: Any) -> Iterator[str]:
     mistakes = list(mistakes_in(kind, kind.__name__, is_state=True))
     yield from mistakes
-    for field in () if mistakes else msgspec.structs.fields(kind):
+    if mistakes:  # A default can only be checked against a valid annotation.
+        return
+    for field in msgspec.structs.fields(kind):
         if field.required:
             yield f"{kind.__name__}.{field.name} has no default; the state of a new cluster needs one"
         elif why := _mistake_in_default(field):
@@ -85,6 +87,7 @@ def _mistake_in_default(field: msgspec.structs.FieldInfo) -> str:
     try:
         if isinstance(default, dict | list) and type(default) not in (dict, list):
             checked.write([("its default", default, shape)])  # Converting it would lose the behaviour of its class.
+        # The result is not needed: `checked.write` raises `Refused` if a value would not come back the same.
         checked.write([("its default", Converter(keeps_ints=True).convert(default, shape, field.name), shape)])
     except Misfit as error:
         return f"its default {default!r:.40} does not fit its type annotation: {error.why}"
@@ -102,6 +105,7 @@ def _has_always_loaded(default: Any, annotation: Any) -> bool:
         legacy.decoder(annotation)(msgspec.msgpack.encode(default))
     except UNSTORABLE:
         return False
+    # msgspec encodes a subclass of dict or list too, but its class would be lost.
     return type(default) in (dict, list) or not isinstance(default, dict | list)
 
 
@@ -140,8 +144,6 @@ def _mistakes_in_method(function: Any, where: str, version: Any) -> Iterator[str
     except (NameError, TypeError) as error:
         yield _UNREADABLE.format(where, error)
         return
-    for place, annotation in [
-        *((f"{where}({name})", each) for name, each in annotations.items()),
-        (f"the result of {where}", result),
-    ]:
-        yield from mistakes_in(annotation, place, is_replicated=mark.is_command)
+    for name, annotation in annotations.items():
+        yield from mistakes_in(annotation, f"{where}({name})", is_replicated=mark.is_command)
+    yield from mistakes_in(result, f"the result of {where}", is_replicated=mark.is_command)

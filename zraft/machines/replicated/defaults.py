@@ -1,6 +1,9 @@
 """Describes defaults for the schema, and detects nondeterministic default factories.
 
 A constant default belongs to the schema, since a replay uses it. With a varying default, nodes would diverge.
+
+In a schema, the name of a field is followed by a phrase for its default, its *kind*, as in ``the field count as
+optional with the default 0``.
 """
 
 import sys
@@ -37,7 +40,7 @@ def varies(field: types.Field) -> bool:
     first = factory()
     try:
         for _ in range(CALLS):
-            Comparer().compare([(field.name, first, factory())])
+            Comparer().compare([(field.name, first, factory())])  # Raises `Refused` if the two differ.
     except Refused:
         return True
     return _reads_clock(factory)
@@ -73,12 +76,12 @@ def _kind_of(field: types.Field) -> str | None:
         if varies(field) or _calls_clock(field):
             return AS_VARYING
         records: list[Any] = []
-        text = msgspec.json.encode(
-            _outline(masked(default_of(field), field.type), records), order="deterministic"
-        ).decode()
+        outline = _outline(masked(default_of(field), field.type), records)
+        text = msgspec.json.encode(outline, order="deterministic").decode()
     except Exception:  # noqa: BLE001 - no default, a sentinel, or a factory that works only in the caller's program
         return None
-    return (AS_FIELDS if records else f"{AS_DEFAULT} the default ") + shortened(text)
+    prefix = AS_FIELDS if records else f"{AS_DEFAULT} the default "
+    return prefix + shortened(text)
 
 
 def masked(default: Any, info: types.Type) -> Any:
@@ -103,12 +106,13 @@ def _outline(value: Any, records: list[Any]) -> Any:
     if models.is_secret(kind):
         return _mask(value.get_secret_value())
     if isinstance(value, dict):
-        items = {
-            key if isinstance(key, str) else msgspec.json.encode(_outline(key, records)).decode().strip('"'): _outline(
-                each, records
-            )
-            for key, each in value.items()
-        }
+        items = {}
+        for key, each in value.items():
+            if isinstance(key, str):
+                name = key
+            else:  # JSON has only text as keys.
+                name = msgspec.json.encode(_outline(key, records)).decode().strip('"')
+            items[name] = _outline(each, records)
         if factory := getattr(value, "default_factory", None):
             return {"factory": factory.__name__, "items": items}
         return items
@@ -126,8 +130,13 @@ def _calls_clock(field: types.Field) -> bool:
     called: set[str] = set()
 
     def note(frame: FrameType, event: str, function: Any) -> None:
-        is_of_os = frame.f_globals.get("__name__") == "os"
-        called.add("environ" if is_of_os else getattr(function, "__name__", "") if event == "c_call" else "")
+        if frame.f_globals.get("__name__") == "os":
+            name = "environ"
+        elif event == "c_call":
+            name = getattr(function, "__name__", "")
+        else:
+            name = ""
+        called.add(name)
 
     if field.default_factory is msgspec.NODEFAULT or sys.getprofile() is not None:
         return False
@@ -144,5 +153,6 @@ def _reads_clock(factory: Callable[[], Any]) -> bool:
     code = getattr(factory, "__code__", None)
     names = getattr(factory, "__globals__", {})
     called = set(getattr(code, "co_names", ())) or {getattr(factory, "__name__", "")}
+    # The name "time" counts if it is the module or its function, but not if it is the class `datetime.time`.
     is_time_module = "time" in called and getattr(names.get("time"), "__module__", "time") == "time" and "time" in names
     return is_time_module or not CLOCKS.isdisjoint(called)

@@ -12,11 +12,14 @@ def subclasses_of(base: type, name_of: Callable[[type], str] = attrgetter("__nam
 
     Of classes with the same definition the newest counts: ``dataclass(slots=True)`` leaves the original class behind.
     """
+    # By name, the classes with that name. Each is keyed by where it is defined: its module and its enclosing scope.
     found: defaultdict[str, dict[tuple[str, str], type]] = defaultdict(dict)
     for each in _descendants(base):
-        if each.__module__.partition(".")[0] not in _LIBRARIES:
+        package = each.__module__.partition(".")[0]
+        if package not in _LIBRARIES:
             found[name_of(each)][each.__module__, each.__qualname__.rpartition(".")[0]] = each
-    return {name: same.popitem()[1] for name, same in sorted(found.items()) if len(same) == 1}
+    # Take the only class of each name that has just one.
+    return {name: namesakes.popitem()[1] for name, namesakes in sorted(found.items()) if len(namesakes) == 1}
 
 
 def _descendants(base: type) -> Iterator[type]:

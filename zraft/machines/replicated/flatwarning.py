@@ -36,12 +36,15 @@ class FlatWarning:
     def text(self) -> str:
         """The warning, to be printed after the state machine's name; empty if there is none."""
         in_state = self._in_state[: self._in_state.find(b"\0", 0)].decode(errors="replace")
-        places = ", ".join(filter(None, [in_state, *self._in_calls]))
-        return places and self._wording.format(places)
+        places = ", ".join(each for each in (in_state, *self._in_calls) if each)
+        return self._wording.format(places) if places else ""
 
 
 def described(found: Mapping[str, type] | Mapping[str, str]) -> str:
-    """Format the first entries of `Writer.flattened` or `Writer.doubts` for a warning, as "the TYPE in PATH"."""
+    """Format the first entries of `Writer.flattened` or `Writer.doubts` for a warning, as "the TYPE in PATH".
+
+    `found` has, by the path of a value, its class or a word such as "iterator".
+    """
     return ", ".join(
         f"the {getattr(found[path], '__name__', found[path])} in {path}" for path in list(found)[:PLACES_MAX]
     )

@@ -4,6 +4,14 @@ A `Request` names its codec, and is decoded, replayed and answered in it. Older 
 So a client needs no negotiation: it writes the arguments in the `legacy` codec where that keeps them, and adds the
 `Exact` ones where it might not. If the legacy codec would change them, the client omits the legacy form, and an older
 cluster refuses the call.
+
+Terms:
+
+* The *exact* codec round-trips a value or refuses it. The *legacy* codec is plain MessagePack, which loses some types.
+* A *shape* is a compiled annotation. A *root* is a top-level value to encode, with its name and its shape.
+* A *record* is a Struct, dataclass or model. A *namesake* is a record class with the same name as another, and its
+  *title* is a longer name that is unique.
+* The *uses* of a call are the optional parts of the schema that it needs. Nodes refuse it until those are enabled.
 """
 
 import functools
@@ -99,11 +107,15 @@ class Method:
         self.is_command, self.since = mark
         self.annotations, self.result_annotation = signature_annotations(function)
         """The annotations of the arguments by name, and the return annotation; `Any` where there is none."""
+
+        # The arguments and the result.
         self._shapes = {each: shape_of(annotation) for each, annotation in self.annotations.items()}
         self.secrets = {name for name, each in self.annotations.items() if has_class(type_info(each), models.is_secret)}
         """The arguments with a `SecretStr`. Their `repr` is not safe, since a model may hold a plain str there."""
         self.result_place = f"the result of {name}"
         self.result_shape = shape_of(self.result_annotation)
+
+        # How a call is bound to the parameters, and decoded from the legacy codec.
         parameters = parameters_of(function)
         self.required = frozenset(each.name for each in parameters if each.default is each.empty)
         self._positional = sum(each.kind is not each.KEYWORD_ONLY for each in parameters)
@@ -116,6 +128,8 @@ class Method:
         arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True, gc=False)
         self._decode_arguments = legacy.decoder(arguments)
         self.decode_result = legacy.decoder(self.result_annotation)
+
+        # Which shortcuts `encode` may take.
         self._fits_msgspec = fits_msgspec(arguments)
         self._has_options = len(self.required) < len(self.annotations)
         self._takes_floats = any(float in each.scalars for each in self._shapes.values())
@@ -143,19 +157,26 @@ class Method:
             given = self._bind(*arguments, **options)
         except TypeError as error:
             raise self._wrong(str(error)) from None
-        if self._is_plain and PLAIN.issuperset(map(type, (*arguments, *options.values()) if options else arguments)):
+        all_values = (*arguments, *options.values()) if options else arguments
+        if self._is_plain and PLAIN.issuperset(map(type, all_values)):
             try:
                 data = encode(given)
             except (*UNSTORABLE, RecursionError):
                 return self._encode_any(asdict(given))  # That path handles a large int, and explains other errors.
-            values = self.decode_legacy(data)
+            values = self.decode_legacy(data)  # This checks the types, and converts an int to a float.
+            # The fields are: method, arguments, uses, codec, exact, is_watched, further_uses.
             if self._has_options or self._takes_floats:
                 return encode((self.name, values, self._uses(values, ())[0], EXACT_CODEC, None, False, ()))
             return encode((self.name, msgspec.Raw(data), (), EXACT_CODEC, None, False, ()))
         return self._encode_any(asdict(given))
 
     def _encode_any(self, given: dict[str, Any]) -> bytes:
-        """Return the request for arguments of any type: in the legacy codec, the exact codec, or both."""
+        """Return the request for arguments of any type: in the legacy codec, the exact codec, or both.
+
+        1. Convert the arguments to their annotated types. If plain MessagePack keeps them all, send only that.
+        2. Otherwise write them in the exact codec.
+        3. Add the legacy form if it comes back the same, so that an older cluster can take the call too.
+        """
         converter = Converter()
         values = self._converted(given, converter)
         if converter.is_simple and self._fits_msgspec and (data := _legacy_bytes(values)) is not None:
@@ -174,8 +195,9 @@ class Method:
         needs_current = writer.needs_current or not self._fits_msgspec
         uses, further = self._uses(values, writer.records)
         data = None if needs_current else self._same_in_legacy(values)
+        # The paths of iterators and functions, which may not come back the same.
         doubts = [path for path, what in writer.doubts.items() if what != CACHE] if writer.doubts else []
-        exact = list(values), table, _arguments_of(writer.flattened), _arguments_of(doubts)
+        exact = list(values), table, _arguments_of(writer.flattened), _arguments_of(doubts)  # The fields of `Exact`.
         if data is None:  # There is no legacy form, so the cluster must have enabled the codec that the call needs.
             if writer.has_urls:
                 needed_codec = URLS
@@ -202,7 +224,8 @@ class Method:
         try:
             copies = {} if data is None else asdict(self._decode_arguments(data))
             pairs = [(name, value, copies.get(name, UNSET)) for name, value in values.items()]
-            return None if Comparer(takes_flattened=True, is_tree=True).compare(pairs) else data
+            differing = Comparer(takes_flattened=True, is_tree=True).compare(pairs)
+            return None if differing else data
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 - a difference, or any error of a __post_init__ that runs a second time
@@ -216,12 +239,15 @@ class Method:
             return [], []
         uses = {argument_name(self.name, name) for name in values.keys() - self.required}
         further = set()
-        for record, objects, job in records:
+        for record, objects, column in records:  # `column` is None for the records that a `Converter` has noted.
             if record.is_subclass:
                 uses.add(subclass_name(record.kind))
-            elif job is not None and not record.is_array and job.shape.is_later(record):
+            elif column is not None and not record.is_array and column.shape.is_later(record):
+                # Only its name tells this record from an earlier member of its union.
                 uses.add(record_name(record.kind.__name__))
-            for field in () if record.is_array else record.fields.values():
+            if record.is_array:  # A schema does not name the fields of an array-like Struct.
+                continue
+            for field in record.fields.values():
                 if not (field.required or all(is_default(field, getattr(each, field.name, UNSET)) for each in objects)):
                     uses.add(field_name(record.kind, field))
                     if record.kind in self._namesakes:
@@ -270,7 +296,7 @@ class Method:
                 return _decode_plain(value)
             if form == Form.TABLE:
                 return self._result(decode_graph(value))
-            if not form:
+            if not form:  # The legacy codec has an empty text in front of a result.
                 return self._legacy_result(value)
             error = self._exception(form, value)
         except (msgspec.MsgspecError, ValueError, TypeError, IndexError) as failure:
@@ -293,7 +319,8 @@ class Method:
             return result
         rules = Rules(expanded_max=_UNSHARED_MAX)
         root = (self.result_place, result, self.result_shape)
-        return read(checked.write([root], is_strict=False, has_links=False, rules=rules)[0], roots)[0]
+        tree = checked.write([root], is_strict=False, has_links=False, rules=rules)[0]
+        return read(tree, roots)[0]
 
     @property
     def _carried_out(self) -> str:

@@ -118,8 +118,10 @@ class Snapshots:
     def write(self, state: Any, left_out: Container[tuple[type, str]]) -> Iterator[bytes]:
         """Yield a snapshot in two parts: the links of shared objects, if any, which digests skip; then the state."""
         require_size(self._kind.__name__, state, STATE_VALUES_MAX, UPGRADE)
+        # Encode the state as it would be restored. Restoring fills in the fields of `left_out`, so drop those again.
         data = _encode(self.enabled(self.restored(state, left_out), left_out))
         links = Sharing(self._records, left_out).find(state)
+        # The links say which paths lead to one and the same object.
         yield LINKED + _encode(links) if links else b""
         yield data
 

@@ -34,15 +34,14 @@ class Sharing:
     def find(self, state: object) -> Links:
         """Return the paths of each mutable object that is referred to more than once. The state must have no cycle."""
         paths: dict[int, list[Path]] = {each: [] for each in self._shared(state)}
-        waiting: list[tuple[Path, Any]] = [((), state)] if paths else []
+        waiting: list[tuple[Path, Any]] = [((), state)] if paths else []  # Without shared objects, skip the walk.
         while waiting:
             path, value = waiting.pop()
             known = paths.get(id(value), [])
             known.append(path)
-            if len(known) == 1:
-                waiting += reversed(
-                    [((*path, step), each) for step, each in self._parts(value) if type(each) not in PLAIN]
-                )
+            if len(known) == 1:  # Enter an object only on the first path that leads to it.
+                inner = [((*path, step), each) for step, each in self._parts(value) if type(each) not in PLAIN]
+                waiting += reversed(inner)
         return [each for each in paths.values() if len(each) > 1]
 
     def restore(self, state: object, links: Links) -> None:
@@ -51,7 +50,7 @@ class Sharing:
         Copies of a value that violated its annotations may have different types; they stay separate.
         """
         for first, *others in links:
-            shared = self._follow(state, first)[-1]
+            shared = self._follow(state, first)[-1]  # The object at the end of the first path.
             for path in others:
                 *parents, copy = self._follow(state, path)
                 if type(copy) is type(shared) and copy is not _MISSING:
@@ -72,6 +71,7 @@ class Sharing:
         return [each for each, count in counts.items() if count > 1]
 
     def _can_change(self, kind: Any) -> bool:
+        """Return whether the objects of a class are mutable. Only then does it matter whether they are shared."""
         options = getattr(kind, "__struct_config__", None) or getattr(kind, "__dataclass_params__", None)
         is_frozen = options is not None and options.frozen
         return issubclass(kind, list | dict | bytearray) or (bool(self._fields_of(kind)) and not is_frozen)
@@ -126,4 +126,5 @@ class Sharing:
             if not isinstance(holder, tuple):
                 holder[self._key(holder, step)] = value
                 return
+            # A tuple is immutable, so build a new one, or a new NamedTuple, and put that into the next container.
             value = getattr(holder, "_make", tuple)((*holder[:step], value, *holder[step + 1 :]))

@@ -40,6 +40,7 @@ _CONSTRAINT_MODULES = ("annotated_types", "pydantic.types", "pydantic.functional
 
 def is_model(kind: Any) -> bool:
     """Return whether a class is a `BaseModel`."""
+    # If pydantic is not loaded, this tests against the empty tuple, of which nothing is a subclass.
     return isinstance(kind, type) and issubclass(kind, getattr(sys.modules.get("pydantic.main"), "BaseModel", ()))
 
 
@@ -50,7 +51,7 @@ def is_table(kind: Any) -> bool:
 
 def is_secret(kind: Any) -> bool:
     """Return whether a class is `SecretStr`."""
-    return kind is getattr(sys.modules.get("pydantic.types"), "SecretStr", ...)
+    return kind is getattr(sys.modules.get("pydantic.types"), "SecretStr", ...)  # No class is the Ellipsis.
 
 
 def as_text(value: Any) -> str:
@@ -68,6 +69,7 @@ def from_text(name: str, text: str) -> Any:
     value = getattr(pydantic, name)(text)
     if as_text(value) == text:
         return value
+    # pydantic has appended a slash to a URL without a path. Parse it again, so that it stays as it was.
     return pydantic.TypeAdapter(type(value), config={"url_preserve_empty_path": True}).validate_python(text)
 
 
@@ -112,6 +114,7 @@ def with_default(field: types.Field, info: Any) -> types.Field:
     factory = info.default_factory or msgspec.NODEFAULT
     if info.is_required() or getattr(info, "default_factory_takes_validated_data", False):
         return types.Field(field.name, field.name, field.type)
+    # A hashable default counts as immutable, and is shared. For any other, a factory gives each object its own.
     if factory is msgspec.NODEFAULT and type(info.default).__hash__ is not None:
         default = info.default
     elif factory is msgspec.NODEFAULT:
@@ -143,6 +146,7 @@ def _field_validator(kind: Any, name: str) -> Any:
     schema = kind.__pydantic_core_schema__
     definitions = {each["ref"]: each for each in schema.get("definitions", ())}
     config = None
+    # Unwrap the model's validators and references, down to the schema with its fields or its root value.
     while schema["type"] not in ("model-fields", "default") and schema.keys() & {"schema", "schema_ref"}:
         config = schema.get("config", config)
         schema = schema.get("schema") or definitions[schema["schema_ref"]]
@@ -160,8 +164,11 @@ def has_constraints(annotation: Any) -> bool:
 
 def aliases(kind: Any) -> dict[str, str]:
     """Return the name of a field by each of its aliases."""
-    found = {}
-    for name, each in declared(kind).items() if validates(kind) else ():
+    found: dict[str, str] = {}
+    if not validates(kind):
+        return found
+    for name, each in declared(kind).items():
+        # A `validation_alias` is None, a str, an `AliasPath`, or an `AliasChoices` with several of these.
         for alias in (each.alias, *getattr(each.validation_alias, "choices", [each.validation_alias])):
             if alias is not None:
                 found[alias if isinstance(alias, str) else alias.path[0]] = name

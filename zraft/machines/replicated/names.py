@@ -48,9 +48,8 @@ def titles_of_namesakes(records: Records) -> dict[type, str]:
     # Classes that one function has defined have the same place too. Tell them apart by a field that uses them.
     for kind in [each for each in titles if places[_place_of(each)] > 1]:
         fields = (field for each in records.values() for field in each)
-        titles[kind] += " in " + min(
-            (each.name for each in fields if _names_class(each.type, kind)), default="a command"
-        )
+        using_fields = (each.name for each in fields if _names_class(each.type, kind))
+        titles[kind] += " in " + min(using_fields, default="a command")
     return titles
 
 

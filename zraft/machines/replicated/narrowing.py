@@ -61,6 +61,7 @@ def unpacked(data: bytes) -> set[Fact]:
 
 def facts_of(name: str, info: types.Type, place: str = "", within: tuple[Any, ...] = ()) -> Iterator[Fact]:
     """Yield a `Fact` for each kind of value that a field or argument accepts, not descending into records' fields."""
+    # A family has the members of a union that look alike in plain MessagePack. This has the first type of each.
     first_by_family: dict[object, object] = {}
     for member, collection in members_of(info):
         family, python_type = _family(member)
@@ -72,19 +73,26 @@ def facts_of(name: str, info: types.Type, place: str = "", within: tuple[Any, ..
         for kind in _kinds(member, collection):
             yield Fact(name, place, kind + suffix, msgspec.json.encode(limits).decode())
         owner = getattr(member, "cls", None)
-        for step, inner in () if owner is not None and owner in within else _inner(member):
+        if owner is not None and owner in within:  # `within` has the enclosing classes, so this type is recursive.
+            continue
+        for step, inner in _inner(member):
             yield from facts_of(name, inner, place + step, (*within, owner))
 
 
 def _family(info: Any) -> tuple[object, object]:
     """Return the type that a union member has in plain MessagePack, and its Python type."""
     if isinstance(info, types.StructType | types.DataclassType):
-        return getattr(info, "tag", None) or (list if getattr(info, "array_like", False) else dict), info.cls
+        if tag := getattr(info, "tag", None):
+            return tag, info.cls
+        container = list if getattr(info, "array_like", False) else dict
+        return container, info.cls
     if isinstance(info, types.DictType | types.TypedDictType):
         return dict, dict
     kind = type(info.values[-1]) if isinstance(info, types.LiteralType) else scalar_type(info)
     kind = info.cls if isinstance(info, types.EnumType) else kind
-    return (id(info), None) if kind is None else (wire_type(kind), kind)
+    if kind is None:  # It is no scalar, so it gets a family of its own.
+        return id(info), None
+    return wire_type(kind), kind
 
 
 def _kinds(info: Any, collection: type | None) -> list[str]:
@@ -144,7 +152,7 @@ def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
     old_steps = _STEP.findall(old.place)
     if len(new_steps) > len(old_steps) or not all(map(_includes, new_steps, old_steps)):
         return False
-    if new.kind == ANYTHING:
+    if new.kind == ANYTHING:  # `Any` also covers all places below it.
         return not _KEPT_WITHOUT_ANNOTATION.isdisjoint((old.kind, _wider(old.kind)))
     if len(new_steps) < len(old_steps) or new.kind not in (old.kind, _wider(old.kind)):
         return False
@@ -167,6 +175,7 @@ def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
 
 def _includes(step: str, old: str) -> bool:
     """Return whether a path step includes the step `old`: ``[item]`` includes any index, and ``[value]`` any key."""
+    # After its bracket, an index begins with a digit, and a key with a quote.
     return step == old or (step == "[item]" and old[1].isdigit()) or (step == "[value]" and old[1] in "'\"")
 
 

@@ -1,7 +1,11 @@
 """Derives the schema that a node offers for a class, and checks the class against the schema that is enabled.
 
 `zraft.machines.schemas` explains the names in a schema. A `Schema` has them in three groups, by the version of zraft
-that introduced them: `names`, `details` and `extras`. A *namesake* is a record class with the same name as another.
+that introduced them: `names`, `details` and `extras`. A *namesake* is a record class with the same name as another, and
+its *title* is a longer name that is unique.
+
+A *slot* is a field or an argument. A *kind* is a phrase for values that a slot accepts, such as ``int``. A *fact* is a
+kind with its position in the annotation and its constraints. A default *varies* if it differs between calls or imports.
 """
 
 from collections.abc import Iterator
@@ -113,18 +117,23 @@ class Offer:
                 for each in narrowing.facts_of(method.result_place, type_info(method.result_annotation))
                 if each.kind.startswith("a record")
             ]
-            yield from facts if any(each.kind.endswith(narrowing.LATER) for each in facts) else ()
+            if any(each.kind.endswith(narrowing.LATER) for each in facts):
+                yield from facts
 
     def _extras(self) -> Iterator[str]:
         """Yield the names for `Schema.extras`: the newer codecs, the records themselves, namesakes, and defaults."""
         yield GRAPHS
-        yield from [URLS] if find_spec("pydantic") else []
+        if find_spec("pydantic"):
+            yield URLS
         for record, fields in self.records.items():
-            yield from _with_kinds(_fields_of({record: fields})) if record in self._interface.namesakes else ()
+            if record in self._interface.namesakes:
+                yield from _with_kinds(_fields_of({record: fields}))
             title = self._interface.namesakes.get(record)
-            yield from map(record_name, {record.__name__, title or record.__name__} if record is not self._kind else ())
+            if record is not self._kind:
+                yield from map(record_name, {record.__name__, title or record.__name__})
             for field in fields:
-                yield from [f"{title}.{field.encode_name}"] if title else []
+                if title:
+                    yield f"{title}.{field.encode_name}"
                 yield from defaults.names_of(field_name(record, field), field)
         for name, (info, default) in self._arguments():
             yield from defaults.names_of(name, types.Field(name, name, info, default=default))
@@ -146,13 +155,12 @@ class Offer:
         """Return this class's fields that `schema` lacks. Skips records that are wholly new, or were renamed."""
         names = schema.all_names
         found = [(record, field) for record in self.records for field in self._new_in(record, schema, names)]
-        inherited = [
-            (record, field)
-            for record, fields in self.records.items()
-            for base, new in found
-            for field in fields
-            if record not in self.annotated and base in record.__mro__[1:] and field.name == new.name
-        ]
+        # A new field of a base class is also new in each subclass that no annotation names.
+        inherited = []
+        for record, fields in self.records.items():
+            for base, new in found:
+                if record not in self.annotated and base in record.__mro__[1:]:
+                    inherited += [(record, field) for field in fields if field.name == new.name]
         return found + inherited
 
     def _new_in(self, record: type, schema: Schema, names: frozenset[str]) -> list[types.Field]:
@@ -177,6 +185,7 @@ class Offer:
         """
         old = {each for each in names if each.startswith(f"{record.__name__}.") and AS not in each}
         titles = {kind: title for kind, title in self._interface.namesakes.items() if kind.__name__ == record.__name__}
+        # For each namesake: how many fields only the schema has, or only the class.
         changes = {kind: len(old ^ {field_name(kind, each) for each in self.records[kind]}) for kind in titles}
         return names.isdisjoint(map(record_name, titles.values())) and changes[record] == min(changes.values())
 
@@ -201,13 +210,16 @@ class Offer:
         used = {each.name for each in self._unsteady if each.user}
         used.update(field_name(record, field) for record, field in self.new_fields(before))
         computed_at_import = {each.name for each in self._unsteady if each.call}
+        # `missing_from` skips a default that is marked as varying, so compare without those marks.
         unmarked = tuple(each for each in self.schema.extras if not each.endswith(AS_VARYING))
-        return [
-            name
-            for name in missing_from(msgspec.structs.replace(self.schema, extras=unmarked), schema)
-            if name.partition(AS)[0] in (used & computed_at_import if name in schema.extras else used)
-            and not is_partial(name)
-        ]
+        lost = []
+        for name in missing_from(msgspec.structs.replace(self.schema, extras=unmarked), schema):
+            slot = name.partition(AS)[0]
+            # A default in `extras` may come from a factory, so it counts only if it is now computed at the import.
+            needed = used & computed_at_import if name in schema.extras else used
+            if slot in needed and not is_partial(name):
+                lost.append(name)
+        return lost
 
     def tables(self, schema: Schema) -> list[str]:
         """Return, with the fix, the tables of SQLModel in the annotations, except those that `schema` has already."""
@@ -246,7 +258,9 @@ def _subclasses_in(annotations: list[Any]) -> list[type]:
             if not isinstance(part, types.StructType | types.DataclassType):
                 continue
             base = get_origin(part.cls) or part.cls
-            for kind in () if issubclass(base, Replicated) else subclasses_of(base).values():
+            if issubclass(base, Replicated):
+                continue
+            for kind in subclasses_of(base).values():
                 if kind not in found and (info := usable_info(kind)) is not None:
                     found[kind] = None
                     waiting.append(info)

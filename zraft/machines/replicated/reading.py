@@ -26,13 +26,13 @@ def attributes_of(kind: type) -> dict[str, Any]:
 
 def marked_in(kind: type) -> dict[str, Any]:
     """Return the commands and queries of a class, also those that a decorator such as `staticmethod` hides."""
-    found = attributes_of(kind).items()
-    wrapper_attributes = ("__func__", "fget")
-    return {
-        name: value
-        for name, value in found
-        if any(hasattr(each, MARK) for each in (value, *(getattr(value, inner, None) for inner in wrapper_attributes)))
-    }
+    marked = {}
+    for name, value in attributes_of(kind).items():
+        # A staticmethod or classmethod has its function in `__func__`, and a property in `fget`.
+        candidates = (value, getattr(value, "__func__", None), getattr(value, "fget", None))
+        if any(hasattr(each, MARK) for each in candidates):
+            marked[name] = value
+    return marked
 
 
 def declared_in(kind: type) -> tuple[Any, ...]:

@@ -81,7 +81,8 @@ def answer(interface: Interface | None, query: bytes) -> bytes:
     except (msgspec.MsgspecError, ValueError):
         raise InvalidRequest("not a query of zraft machine") from None
     if isinstance(asked, ListMethods):
-        return _encode(interface and [_signature(each) for each in interface.methods.values()])
+        signatures = None if interface is None else [_signature(each) for each in interface.methods.values()]
+        return _encode(signatures)
     if interface is None:
         raise InvalidRequest("this machine is no Replicated class, and takes only bytes; use client.command")
     if (method := interface.methods.get(asked.method)) is None:
@@ -92,6 +93,7 @@ def answer(interface: Interface | None, query: bytes) -> bytes:
 
 
 def _signature(method: Method) -> Signature:
+    # Binding the function to any object drops ``self`` from its signature.
     shown = str(inspect.signature(method.function.__get__(method)))
     return Signature(method.name, "command" if method.is_command else "query", shown)
 
@@ -126,9 +128,11 @@ def _from_json(value: Any, shapes: list[Shape], in_model: bool = False) -> Any:
     A Decimal becomes a float, except where an annotation takes a Decimal and no float. Bytes are base64, as in results.
     The codec decodes them itself, except within a pydantic model (`in_model`), which would take the text as UTF-8.
 
-    `shapes` has every shape that may apply to the value, since it is not known yet which member of a union it is.
+    A *shape* is a compiled annotation. `shapes` has every one that may apply to the value, since it is not known yet
+    which member of a union it is. A *row* has a shape for each position of a tuple.
     """
     records = list({id(each): each for shape in shapes for each in shape.records}.values())
+    # A RootModel of pydantic is written as its only field, "root".
     roots = [each for each in records if each.is_root]
     shapes = [*shapes, *(each.shapes["root"] for each in roots)]
     if roots:
@@ -152,6 +156,7 @@ def _from_json(value: Any, shapes: list[Shape], in_model: bool = False) -> Any:
     prepared = {}
     for key, item in value.items():
         fields = [(each, each.aliases.get(key) or key) for each in records]
+        # The item may be a value of a TypedDict or a dict, or else a field of a record.
         inner = [(each.keyed or {}).get(key, each.value) for each in shapes]
         inner += [each.shapes.get(name, ANY) for each, name in fields]
         as_utf8 = [

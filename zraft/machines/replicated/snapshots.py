@@ -7,7 +7,10 @@ from zraft.machines.replicated.codec.table import Column, Graph, Links, Table, e
 from zraft.machines.snapshotmarks import BY_VALUE, UNCOMPARED
 
 _TREE_PREFIX = UNCOMPARED + b"\x93\x02"
-"""Begins a snapshot of zraft 0.11. The state is a list of columns, and nodes compare these bytes."""
+"""Begins a snapshot of zraft 0.11. The state is a list of columns, and nodes compare these bytes.
+
+In MessagePack, the last two bytes are the start of an array of three, and the codec's number 2.
+"""
 
 
 class Head(msgspec.Struct, array_like=True):
@@ -51,4 +54,5 @@ def parts_of(data: bytes) -> tuple[Head, Graph]:
 
 def digest_of_state(data: bytes) -> bytes:
     """Return the digest of a snapshot that begins with `BY_VALUE`."""
-    return digest_of_values(parts_of(data)[1])
+    _, state = parts_of(data)
+    return digest_of_values(state)

@@ -37,7 +37,7 @@ class Scope(NamedTuple):
         if not isinstance(node, ast.Name):
             return None
         binding, scope = self.binding(node.id, node.lineno)
-        if node.id in self.known or len(scope.nodes) == 1:
+        if node.id in self.known or len(scope.nodes) == 1:  # A scope with only one node is the module.
             return self.known.get(node.id, vars(self.module).get(node.id))
         module, name = self._imported(binding, node.id)
         return getattr(module, name, None) if name else module
@@ -45,6 +45,7 @@ class Scope(NamedTuple):
     def binding(self, name: str, line: int = sys.maxsize) -> tuple[Any, "Scope"]:
         """Return the last statement or parameter that binds a name for a use in `line`, if any, and its scope."""
         for depth, body in enumerate(self.nodes):
+            # Depth 0 is this body, where only earlier lines count. As in Python, an enclosing class is skipped.
             found = [each for each in _bindings(body).get(name, ()) if depth or _precedes(each, line)]
             if found and not (depth and isinstance(body, ast.ClassDef)):
                 return found[-1], self._replace(nodes=self.nodes[depth:])
@@ -54,8 +55,10 @@ class Scope(NamedTuple):
         """Yield what was assigned to a dotted name, also in another module."""
         if isinstance(node, ast.Name):
             yield from self._assigned(node.id, node.lineno)
-        elif isinstance(node, ast.Attribute) and (scope := scope_of(self.object_of(node.value))):
-            yield from scope._assigned(node.attr) if node.attr in _bindings(scope.nodes[0]) else ()
+        elif isinstance(node, ast.Attribute):
+            scope = scope_of(self.object_of(node.value))
+            if scope and node.attr in _bindings(scope.nodes[0]):
+                yield from scope._assigned(node.attr)
 
     def _assigned(
         self, name: str, line: int = sys.maxsize, passed: tuple[ModuleType, ...] = ()
@@ -67,7 +70,9 @@ class Scope(NamedTuple):
         binding, scope = self.binding(name, line)
         if isinstance(binding, ast.Assign | ast.AnnAssign) and binding.value:
             yield binding.value, scope
-        for each in [binding] if binding else _bindings(self.nodes[-1]).get("*", ()):
+        # A name without a binding may come from any ``from module import *``.
+        imports = [binding] if binding else _bindings(self.nodes[-1]).get("*", ())
+        for each in imports:
             module, original = self._imported(each, name)
             if module not in passed and (other := scope_of(module)):
                 yield from other._assigned(original, passed=(*passed, other.module))
@@ -78,7 +83,8 @@ class Scope(NamedTuple):
         if isinstance(binding, ast.ImportFrom) and binding.level <= len((self.module.__package__ or "").split(".")):
             path = resolve_name("." * binding.level + (binding.module or ""), self.module.__package__ or "__main__")
             return sys.modules.get(path), original
-        return sys.modules.get(original) if isinstance(binding, ast.Import) else None, ""
+        module = sys.modules.get(original) if isinstance(binding, ast.Import) else None
+        return module, ""
 
 
 def scope_of(defined: Any) -> Scope | None:
@@ -92,7 +98,9 @@ def scope_of(defined: Any) -> Scope | None:
         nodes: tuple[Any, ...] = (_parse(inspect.getsource(module)),)
     except (OSError, TypeError, SyntaxError):  # There is no source, or it has changed since.
         return None
-    for name in () if defined is module else defined.__qualname__.replace(".<locals>", "").split("."):
+    # Descend from the module along the qualified name.
+    names = () if defined is module else defined.__qualname__.replace(".<locals>", "").split(".")
+    for name in names:
         found = [each for each in _bindings(nodes[0]).get(name, ()) if isinstance(each, _DEFINITIONS)]
         if not found:
             return None
@@ -100,7 +108,7 @@ def scope_of(defined: Any) -> Scope | None:
     known = {}
     if inspect.isfunction(defined):
         cells = zip(defined.__code__.co_freevars, defined.__closure__ or (), strict=True)
-        known = {name: cell.cell_contents for name, cell in cells if cell != CellType()}
+        known = {name: cell.cell_contents for name, cell in cells if cell != CellType()}  # Skip empty cells.
     return Scope(module, nodes, known)
 
 

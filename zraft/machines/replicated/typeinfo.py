@@ -126,16 +126,18 @@ class _Translator(types._Translator):
         around = self._aliases
         alias = get_origin(typ) or typ
         try:
-            if (meant := models.meant_by(typ)) is not typ or type(alias).__name__ != "TypeAliasType":
-                self.fits_msgspec &= meant is typ
+            meant = models.meant_by(typ)
+            if meant is not typ or type(alias).__name__ != "TypeAliasType":
+                if meant is not typ:  # It is a marker of pydantic, such as `EmailStr`.
+                    self.fits_msgspec = False
                 return super().translate(meant)  # type: ignore[no-any-return, no-untyped-call]
             if around.count(alias) > _ALIASES_MAX:
                 raise RecursionError
             self._aliases += (alias,)
-            self.fits_msgspec &= type(alias).__module__ == "typing"
+            self.fits_msgspec &= type(alias).__module__ == "typing"  # An alias of typing_extensions does not fit.
             return self.translate(alias.__value__[get_args(typ)] if get_args(typ) else alias.__value__)
         except RecursionError:
-            if around:
+            if around:  # Only the outermost alias reports it.
                 raise
             return Unusable(object, f"the alias {typ} contains itself; use a dataclass that holds itself, or Any")
         except ANNOTATION_ERRORS as error:
@@ -169,7 +171,7 @@ class _Translator(types._Translator):
         if kind in (Real.date, Real.datetime):
             return SCALARS[kind].described_as(**limits)  # type: ignore[no-any-return]
         if kind is Literal and len(enums := {*map(type, args)}) == 1 and isinstance(args[0], enum.Enum):
-            return self.translate(enums.pop())
+            return self.translate(enums.pop())  # A Literal of members of one enum counts as that enum.
         if kind is Literal or isinstance(kind, enum.EnumType):
             msgspec.msgpack.Decoder(Literal[args] if args else kind)
         info = self._described(kind, args, limits)
@@ -182,17 +184,19 @@ class _Translator(types._Translator):
         """Describe a pydantic model from its fields, and any other type as msgspec does."""
         if isinstance(kind, type) and kind.__module__ != "builtins" and kind is not Union:
             self._aliases = ()
-        known = len(self.cache)
+        cached_before = len(self.cache)
         try:
             if models.is_model(kind):
                 if kind not in self.cache:
+                    # It is cached before its fields are described, since those may refer to the model itself.
                     self.cache[kind] = types.DataclassType(kind, ())
                     self.cache[kind].fields = tuple(models.fields_of(kind, self.translate))
                 return self.cache[kind]
             info = super()._translate_inner(kind, args, **limits)  # type: ignore[no-untyped-call]
         except (*ANNOTATION_ERRORS, KeyError) as error:
             return _unusable(kind, error)
-        if len(self.cache) > known and models.validates(kind):
+        if len(self.cache) > cached_before and models.validates(kind):
+            # This dataclass of pydantic is new. Where a default is a `FieldInfo`, take the real default from that.
             declared = models.declared(kind)
             info.fields = tuple(
                 models.with_default(each, declared[each.name]) if hasattr(each.default, "is_required") else each

@@ -7,6 +7,10 @@ Importing the module twice and comparing would repeat its side effects, and woul
 module reads the source instead. That does not show everything either, so a finding is only a warning.
 
 A default's *user* is the code on a node that creates a record without giving that field: the first state, or a command.
+
+A *record* is a Struct, dataclass or model. A variable named ``node`` is a node of the syntax tree, not of the cluster.
+Its `Scope` is the module, class or function in which it stands. Among the keys of a dict, "**" stands for those that
+the source does not show.
 """
 
 import ast
@@ -99,7 +103,11 @@ class Search:
         """The parts of the source that are still to be visited."""
 
     def findings(self) -> Iterator[Finding]:
-        """Yield the defaults that are computed at the import, and the varying factories that a node may call."""
+        """Yield the defaults that are computed at the import, and the varying factories that a node may call.
+
+        First find the defaults that vary, and only if there are any, the code that uses them. Then report private
+        attributes, fields, and the arguments of commands.
+        """
         optional = [(record, each) for record, fields in self._records.items() for each in fields if not each.required]
         calls = {
             (record, each.name): self._varying_call(_written_defaults(record, each.name))
@@ -140,6 +148,7 @@ class Search:
             if isinstance(node, ast.Call):
                 called = scope.object_of(node.func)
                 given = self._given(called, node, scope) if self._is_record(called) else {}
+                # A new record varies too if the call leaves out a field with a varying factory.
                 if _varies(called, node) or any(each is called and name not in given for each, name in self._factories):
                     return f"{ast.unparse(node.func)}()"
                 if body := _body_of(called):
@@ -176,18 +185,21 @@ class Search:
             made = scope.object_of(getattr(node.func, "value", None) if word in _CONSTRUCTS else node.func)
             if self._is_record(made):
                 self._note_made(made, self._given(made, node, scope))
-                return parts[1:]
-        elif self._is_record(made := base if _last_word(node) in _CONSTRUCTS else named):
-            if _last_word(node) != "self":  # Something else calls the class, as in msgspec.convert(data, Order).
-                self._note_made(made, {"**": set()}, converts=True)
-            return []
+                return parts[1:]  # The arguments, without the class itself.
+        else:
+            made = base if _last_word(node) in _CONSTRUCTS else named
+            if self._is_record(made):
+                if _last_word(node) != "self":  # Something else calls the class, as in msgspec.convert(data, Order).
+                    self._note_made(made, {"**": set()}, converts=True)
+                return []
         self._enter(named, base)
-        if isinstance(node, ast.Attribute) and base is None:
+        if isinstance(node, ast.Attribute) and base is None:  # The object is unknown, so it may be of any record.
             for record in self._records:
                 self._enter(inspect.getattr_static(record, node.attr, None), record)
         self._waiting += [each for each in scope.origins(node) if self._is_own(each[1].module)]
         if isinstance(base, type):
             return []
+        # A comparison or an `isinstance` creates no object of a class that it names. Only the calls within it may.
         if isinstance(node, ast.Compare) or _last_word(getattr(node, "func", None)) in _INSPECTS:
             return [each for part in parts for each in ast.walk(part) if isinstance(each, ast.Call)]
         annotations = [getattr(node, name, None) for name in ("annotation", "returns", "pattern")]
@@ -207,9 +219,10 @@ class Search:
 
         `given` is the result of `_given`. With `converts`, dicts become records even if the class is not of pydantic.
         """
-        for name, member in (each for base in record.__mro__ for each in vars(base).items()):
-            if name in ("__post_init__", "__attrs_post_init__", "model_post_init", "__init__"):
-                self._enter(member, record)
+        for base in record.__mro__:
+            for name, member in vars(base).items():
+                if name in ("__post_init__", "__attrs_post_init__", "model_post_init", "__init__"):
+                    self._enter(member, record)
         for name in models.private_factories(record):
             self._users.setdefault((record, name), self._user)
         for field in self._records[record]:
@@ -229,7 +242,10 @@ class Search:
         arguments = [(None, each) for each in call.args] if takes_dicts else zip(positions, call.args, strict=False)
         for name, value in (*arguments, *((each.arg, each.value) for each in call.keywords)):
             is_spread = name is None or (takes_dicts and name == "update")
-            given |= self._keys(value, scope) if is_spread else {str(name): self._inner_keys(value, scope)}
+            if is_spread:  # The keys of this dict are the fields.
+                given |= self._keys(value, scope)
+            else:
+                given[str(name)] = self._inner_keys(value, scope)
         aliases = {each.name.lstrip("_"): each.name for each in self._records[record]} | models.aliases(record)
         return {aliases.get(name, name): keys for name, keys in given.items()}
 
@@ -240,7 +256,10 @@ class Search:
                 found: dict[str, set[str] | None] = {}
                 for key, value in zip(keys, values, strict=True):
                     name = str(getattr(key, "value", "**"))
-                    found |= {name: self._inner_keys(value, scope)} if key else self._keys(value, scope)
+                    if key:
+                        found[name] = self._inner_keys(value, scope)
+                    else:  # As in ``{**other}``.
+                        found |= self._keys(value, scope)
                 return found
             case ast.BinOp(left, ast.BitOr(), right):
                 return self._keys(left, scope) | self._keys(right, scope)
@@ -300,7 +319,9 @@ def _written_defaults(record: type, name: str) -> list[tuple[Any, Scope]]:
     statement, found_in = scope.binding(name) if scope else (None, None)
     if scope is None or found_in != scope or not isinstance(statement, ast.Assign | ast.AnnAssign):
         return []
-    for node in [statement.value] if statement.value else ast.walk(statement):
+    # Without a value, the declaration may be within the annotation, as in ``Annotated[int, Field(default=0)]``.
+    candidates = [statement.value] if statement.value else ast.walk(statement)
+    for node in candidates:
         if isinstance(node, ast.Call) and getattr(scope.object_of(node.func), "__name__", "") in _DECLARES:
             named = [each.value for each in node.keywords if each.arg in ("default", "default_factory", "factory")]
             return [(each, scope) for each in node.args[:1] + named]
@@ -313,7 +334,7 @@ def _argument_defaults(function: Any) -> Iterator[tuple[str, ast.AST, Scope]]:
         written = scope.nodes[0].args
         names = written.args + written.kwonlyargs
         values = written.defaults + written.kw_defaults
-        for each, default in zip(reversed(names), reversed(values), strict=False):
+        for each, default in zip(reversed(names), reversed(values), strict=False):  # The last ones have defaults.
             if default is not None:
                 yield each.arg, default, scope._replace(nodes=scope.nodes[1:])
 

@@ -50,7 +50,9 @@ def chunks_of(name: str, machine: StateMachine) -> Iterator[bytes]:
     if given is None or isinstance(given, str):
         raise _not_bytes(name, machine, "None" if given is None else "a str")
     chunks = _checked(name, machine, [given] if isinstance(given, _BYTES) else given)
-    first = list(islice(chunks, 1))  # Otherwise a generator would not even begin with the state as of this call.
+    # If `snapshot` is a generator, none of its code has run yet. Read the first chunk now, so that the generator starts
+    # on the current state, and not on the state at the time when the caller reads the chunks.
+    first = list(islice(chunks, 1))
     return chain(first, chunks)
 
 
@@ -62,7 +64,7 @@ def _checked(name: str, machine: StateMachine, given: object) -> Iterator[bytes]
         raise _not_bytes(name, machine, f"an object of the type {type(given).__name__}") from error
     while True:
         with _failure_of(name, machine):
-            chunk = next(filter(None, chunks), None)
+            chunk = next(filter(None, chunks), None)  # The next chunk that is not empty.
         if chunk is None:
             return
         try:
@@ -115,7 +117,8 @@ def restore(name: str, machine: StateMachine, chunks: Iterable[bytes]) -> None:
     except BaseException as error:
         reraise_ctrl_c(error)
         source.raise_failure()
-        hint = "" if source.count or next(source, None) else "; it got no chunks, which mean the empty state"
+        had_chunks = source.count or next(source, None)  # Read, or still unread.
+        hint = "" if had_chunks else "; it got no chunks, which mean the empty state"
         raise RestoreFailed(name, f"{_located(error, machine)}{hint}") from error
     source.raise_failure()
     if next(source, None) is not None:

@@ -31,7 +31,7 @@ def look_as_configured(config: Config) -> None:
     """Make the modules of `config.machines` importable; raises as `look_in` does."""
     look_in(config.modules.path, config.machines.values())
     for class_path in config.machines.values():
-        # The first of the fallback directories that has the module, if any.
+        # `last_places` are the directories that are searched last. Take the first that has the module, if any.
         fallback = [each for each in last_places(config) if find(class_path, [each])][:1]
         _append(fallback)
         if _top_name(class_path) in (*sys.stdlib_module_names, "test"):  # No machine is in the standard library.

@@ -42,7 +42,9 @@ def check_constraints(name: str, machine: StateMachine, warn: Callable[[str], No
 
 def check_defaults(name: str, machine: StateMachine, warn: Callable[[str], None]) -> None:
     """Warn of defaults that vary. Here too, a refusal would stop clusters that run the class."""
-    for text in machine.offer.warnings if is_adapter(machine) else ():
+    if not is_adapter(machine):
+        return
+    for text in machine.offer.warnings:
         warn(f"the state machine {name} {text}")
 
 
@@ -52,7 +54,8 @@ def spare_of(machine: StateMachine) -> StateMachine | None:
     Calling the constructor a second time instead would repeat its side effects, however long they take.
     """
     if is_adapter(machine):
-        return type(machine)(type(machine.state))  # It holds only data.
+        # This is a `Replicated` class, which holds only data. So a second adapter for that class does no harm.
+        return type(machine)(type(machine.state))
     if hasattr(machine, "__del__"):
         return None
     try:
@@ -72,6 +75,7 @@ def try_snapshot(name: str, spare: StateMachine, warn: Callable[[str], None]) ->
     try:
         chunks.restore(name, spare, taken)
     except chunks.RestoreFailed as failure:
+        # With a cause, `restore` itself has raised. Without one, it has only left chunks unread.
         if taken and failure.__cause__ is not None:
             raise Unfit(f"restore() cannot read what snapshot() has written: {failure.why}; correct it") from failure
         warn(

@@ -30,9 +30,10 @@ def place_in(frames: Frames) -> str:
     An installed package counts only if there is nothing else: the machine may be part of one.
     """
     places = [(frame.f_code.co_filename, line) for frame, line in frames]
-    installed = [place for place in places if _is_installed(place[0]) and not place[0].startswith(_ZRAFT)]
-    own = [place for place in places if is_own_file(place[0])]
-    return _place(*(own or installed)[-1]) if own or installed else ""
+    installed = [(file, line) for file, line in places if _is_installed(file) and not file.startswith(_ZRAFT)]
+    own = [(file, line) for file, line in places if is_own_file(file)]
+    candidates = own or installed
+    return _place(*candidates[-1]) if candidates else ""
 
 
 def place_of(error: BaseException) -> str:
@@ -78,6 +79,7 @@ def traceback_text(error: BaseException, describe: Callable[[BaseException], str
 def _traceback_lines(error: BaseException, describe: Callable[[BaseException], str]) -> list[str]:
     """Format one exception. A frame that repeats is shown once, and the middle of a long traceback is left out."""
     places = ((frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in walk_tb(error.__traceback__))
+    # Each place (file, line, function) outside of zraft, with the number of its repetitions in a row.
     runs = [(place, len(list(same))) for place, same in groupby(places) if not place[0].startswith(_ZRAFT)]
     half = FRAMES_SHOWN_MAX // 2
     left_out = len(runs) - FRAMES_SHOWN_MAX

@@ -50,7 +50,9 @@ def schema_of(machine: StateMachine) -> Schema:
 
 
 def common(schemas: Iterable[Schema], enabled: Schema | None, replayed: set[str]) -> Schema:
-    """Return the schema that `schemas` have in common; for `replayed`, see `Offer.replayed`.
+    """Return the schema that `schemas` have in common.
+
+    `replayed` has the fields and arguments whose default is computed at import, and which a replay of the log may use.
 
     A field that is new since `enabled` is left out while the nodes have different defaults for it, because each node
     would fill its stored records with its own default.
@@ -61,6 +63,7 @@ def common(schemas: Iterable[Schema], enabled: Schema | None, replayed: set[str]
         return lasting(shared, replayed)
     if shared == enabled:
         return shared
+    # A name such as "Order.price as int" has its field before `AS`, and its record class before the dot.
     with_differing_defaults = {
         name.partition(AS)[0] for each in given for name in each.all_names - shared.all_names if AS_DEFAULT in name
     }
@@ -99,6 +102,7 @@ def _combined(schemas: list[Schema], pick: Callable[[list[int]], int], join: Cal
         return schemas[0]
     from zraft.machines.replicated.narrowing import packed, unpacked  # noqa: PLC0415 - most nodes have no class
 
+    # A schema has its names in three groups. Each combined name goes into the first group whose `join` has it.
     names = join(*(set(each.names) for each in schemas))
     all_names = join(*(set(each.all_names) for each in schemas))
     annotations = packed(join(*(unpacked(each.annotations) for each in schemas)))
@@ -158,6 +162,7 @@ class OwnMachines:
 
     def waits(self, name: str, level: int) -> bool:
         """Return whether `name` is a user's machine that is not enabled at `level`, or is unknown on this node."""
+        # A machine that is mounted but not offered is a built-in one.
         if name in self.enabled or (name in self._mounted and name not in self.offered):
             return False
         return level >= feature_level.OWN_MACHINES or name not in self.ungated
@@ -210,8 +215,12 @@ class OwnMachines:
                     f"{schema.version} is enabled; give this node the class that the others have"
                 )
             if lacking := missing_from(own, schema):
-                advice = _OLD_DEFAULT if any(AS_DEFAULT in each for each in lacking) else ""
-                advice = _PARTIAL_DEFAULT if any(map(is_partial, lacking)) else advice
+                if any(map(is_partial, lacking)):
+                    advice = _PARTIAL_DEFAULT
+                elif any(AS_DEFAULT in each for each in lacking):
+                    advice = _OLD_DEFAULT
+                else:
+                    advice = ""
                 raise UnfitMachine(
                     f"the class of the state machine {name} is too old, or has lost something: it lacks"
                     f" {listed(lacking)}, which the cluster's data may need;"

@@ -1,4 +1,9 @@
-"""Encodes values, and verifies the round trip by decoding and comparing them."""
+"""Encodes values, and verifies the round trip by decoding and comparing them.
+
+A *root* is a top-level value with its name and its *shape*, which is its compiled annotation. A `Writer` writes a
+*tree*, with a copy of a shared object at each of its places, and *links* that say which copies are one object. If the
+copies become too many, it raises `Expands`, and a `GraphWriter` writes a *graph*, which has each large object once.
+"""
 
 from collections.abc import Container, Sequence
 from typing import Any
@@ -40,7 +45,7 @@ def write(
     Without `has_links`, the table does not say which objects are shared. `Writer` describes the other options.
     """
     stored_attributes: set[Attribute] = set()
-    while True:
+    while True:  # Each further pass also stores the attributes that differed in the pass before.
         writer = Writer(
             is_strict=is_strict, takes_sets=takes_sets, left_out=left_out, stored=stored_attributes, rules=rules
         )
@@ -58,6 +63,7 @@ def write(
         except Unreadable as error:
             path, _, why = str(error).partition(": ")
             raise Refused(path, f"holds a value that cannot be read back: {why}") from error
+        # A record without an annotation is *flattened*: it comes back as a dict, which the comparison must accept.
         has_flattened = bool(writer.flattened)
         is_tree = not isinstance(written, Graph)
         checks_sharing = has_links and not has_flattened and (bool(written.links) or not is_tree)
@@ -66,7 +72,7 @@ def write(
         if not differing:
             writer.doubts = comparer.doubts
             return written, writer
-        if differing.keys() <= stored_attributes:
+        if differing.keys() <= stored_attributes:  # Storing them has not helped. Each value is a `Refused`.
             raise next(iter(differing.values()))
         stored_attributes = stored_attributes | differing.keys()
 

@@ -6,6 +6,9 @@ column from those of its children.
 
 In a `Graph`, large objects are in *pools*, and may refer to other pooled objects. So a column that refers to pools is
 built in several *slices* of rows, in the order that the graph gives.
+
+A *shape* is a compiled annotation, and `BUILT_IN` is the one that accepts only built-in types. A *mixed* column was
+split into one child column for each type or key. *Links* say which of the decoded copies are one shared object.
 """
 
 from collections import deque
@@ -42,6 +45,7 @@ _decode_bytes = Decoder(bytes).decode
 class Node(Place):
     """The decoding state of one column, as a node in the tree of columns."""
 
+    # What the first pass finds out, and the position of the second pass.
     has_absent = False
     """Whether any value of the column is `ABSENT`: some record lacks this attribute."""
     refers = False
@@ -54,10 +58,13 @@ class Node(Place):
     """For each value, a number common to all copies of one shared object, or None; see `Links`."""
     typed_dict: Shape | None = None
     """The shape of the TypedDict whose values this column holds, if any."""
+
+    # The encoded column, and what is decoded from it.
     column: Column
     info: Any
     """The decoded `Column.info`."""
     record: Record
+    """For a column of records: their class."""
     defaults: dict[str, list[Any]]
     """The default values for the fields that a column of records lacks."""
     rows: Sequence[int]
@@ -95,7 +102,12 @@ class Columns:
         """The one object that stands for each group of linked values."""
 
     def values(self, roots: Sequence[tuple[str, Shape]]) -> list[Any]:
-        """Decode the top-level values, given the name and shape of each."""
+        """Decode the top-level values, given the name and shape of each.
+
+        1. Open the columns of each value, and then those of the pools.
+        2. Build each column that refers to no pool, in one piece, children first.
+        3. Build the other columns in slices, in the order of the graph.
+        """
         tops = [Node(None, shape, name) for name, shape in roots]
         written = self._written
         number = 0
@@ -109,10 +121,11 @@ class Columns:
             if not node.refers:
                 self.present = node
                 node.values = node.made = self._make(node) if node.groups is None else self._linked(node)
-                if not node.is_exposed:
+                if not node.is_exposed:  # The children are kept only if the reader may have to refill this column.
                     node.within = []
         if graph is not None:
             self._follow(graph, tops)
+        # The column of a top-level value must have exactly one value; the unpacking raises ValueError otherwise.
         return [value for top in tops for (value,) in [top.values]]
 
     def _open_all(self, top: Node, columns: list[Column], first: int) -> None:
@@ -125,7 +138,7 @@ class Columns:
         for number, column in enumerate(columns, first):
             node = self.present = waiting.popleft()
             node.column = column
-            if column.kind not in READERS:
+            if column.kind not in READERS:  # It is no column of scalars, so it has child columns.
                 _open(node, column, len(columns), takes_sets=self._takes_sets)
                 waiting += node.within
                 if len(waiting) > len(columns):
@@ -139,6 +152,7 @@ class Columns:
 
     def _open_pools(self, graph: Graph, first: int) -> None:
         """Open each pool that a column refers to, and mark the columns that must be built in slices."""
+        # The number of each pool's first column. The `info` of a column of references is the number of its pool.
         firsts = dict(enumerate(accumulate(map(len, graph.pools), initial=first)))
         for node in self.nodes:  # The list grows meanwhile.
             if node.column.kind == table.REFERENCE and node.info not in self._pools:
@@ -157,7 +171,7 @@ class Columns:
                 self._advance(self._pools[number], count)
         for top in tops:
             self._advance(top, 1)
-        for node in self.nodes:
+        for node in self.nodes:  # From here on, the current slice of each column is all of it.
             node.start, node.values = 0, node.made
             if node.refers:
                 node.rows = node.all_rows
@@ -165,11 +179,11 @@ class Columns:
     def _advance(self, node: Node, count: int) -> None:
         """Decode the next `count` values of a column."""
         node.start, node.taken = node.taken, node.taken + count
-        if not node.refers or not count:
+        if not node.refers or not count:  # The values are built already, or none is needed.
             node.values = node.made[node.start : node.taken]
             return
         rows = node.rows = node.all_rows[node.start : node.taken]
-        if node.column.kind == table.REFERENCE:
+        if node.column.kind == table.REFERENCE:  # Each row is a position in the pool.
             node.values = list(map(self._pools[node.info].made.__getitem__, rows))
         else:
             for each, needed in zip(node.within, _counts_within(node), strict=False):
@@ -184,6 +198,7 @@ class Columns:
         values = self._make(node)
         groups = node.groups or []
         pairs = zip(values, groups[node.start : node.taken] if node.refers else groups, strict=True)
+        # The first copy in each group stands for all later ones.
         linked = [each if group is None else self._shared.setdefault(group, each) for each, group in pairs]
         if set(map(type, linked)) != set(map(type, values)):
             raise ValueError("a link joins objects of two types")
@@ -192,8 +207,9 @@ class Columns:
 
 def _counts_within(node: Node) -> Iterable[int]:
     """Return how many values the current slice of a column needs from each of its child columns."""
-    if node.column.kind == table.MIXED:
+    if node.column.kind == table.MIXED:  # Each row is the number of a child column.
         return map(node.rows.count, range(len(node.within)))
+    # A record or a tuple of fixed length takes one value from each child. Otherwise each row is a length.
     is_row = node.column.kind == table.RECORD or getattr(node.info, "width", None) is not None
     return repeat(len(node.rows) if is_row else sum(node.rows))
 
@@ -202,7 +218,10 @@ def _counts_within(node: Node) -> Iterable[int]:
 
 
 def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> None:
-    """Decode the metadata of a container's column, and create the nodes of its child columns."""
+    """Decode the metadata of a container's column, and create the nodes of its child columns.
+
+    `within_max` limits the number of children that the data can ask for.
+    """
     kind = column.kind
     shape = node.shape
     info = node.info = _INFO[kind].decode(column.info)
@@ -211,6 +230,7 @@ def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> N
     if kind == table.ENUM:
         node.within = [Node(node, BUILT_IN)]
         return
+    # A column of records has a zero byte for each record. All others have a list of numbers.
     node.rows = node.all_rows = (_decode_bytes if kind == table.RECORD else _decode_numbers)(column.data)
     if not takes_sets and (kind in _SETS or (kind == "defaultdict" and not _SETS.isdisjoint(info))):
         raise ValueError("a set is not taken here")
@@ -230,8 +250,9 @@ def _shapes_within(node: Node, within_max: int) -> Iterable[Shape]:
     info = node.info
     if node.column.kind == table.MIXED:
         keyed = (node.typed_dict or BUILT_IN).keyed or {}
+        # A column that was split by the keys of a TypedDict has `keys`. One that was split by type has none.
         return [keyed.get(key, shape) for key in info.keys] or repeat(shape, min(info.count, within_max))
-    if info.width is None:
+    if info.width is None:  # All items are in one column. Otherwise there is one column for each position.
         return [shape.item if shape.row is None else shape.common or BUILT_IN]
     is_row = shape.row is not None and len(shape.row) == info.width
     return (shape.row or ()) if is_row else repeat(shape.item, min(info.width, within_max))
@@ -253,6 +274,7 @@ def _open_record(node: Node, info: table.RecordInfo) -> None:
         node.within = [Node(node, SKIPPED) for _ in (*info.fields, *info.attributes)]
         return
     if info.subclass:
+        # The name is that of a subclass of an annotated class, or else that of a member of the annotated union.
         found = next(filter(None, (each.named(info.subclass) for each in annotated)), None)
         found = found or next((each for each in annotated if each.kind.__name__ == info.subclass), None)
     else:
@@ -266,7 +288,8 @@ def _open_record(node: Node, info: table.RecordInfo) -> None:
         if not (layout.may_store(name) or name in layout.always_stored or name in layout.fields.values()):
             raise ValueError("no such attribute can be stored")
         node.within.append(Node(node, BUILT_IN, name))
-    for each in () if layout.post_init is None else node.within:
+    exposed = () if layout.post_init is None else node.within
+    for each in exposed:
         each.is_exposed = True
 
 
@@ -276,6 +299,7 @@ def _open_record(node: Node, info: table.RecordInfo) -> None:
 def merged(node: Node) -> list[Any]:
     """Merge the parts of a column that was split by type or key back into their original order."""
     groups = [iter(each.values) for each in node.within]
+    # A fast form of ``[next(groups[row]) for row in node.rows]``. It ends early if a group runs out.
     return counted(list(map(next, map(groups.__getitem__, node.rows))), len(node.rows))
 
 
@@ -304,6 +328,7 @@ def contents_of(node: Node) -> Iterator[Iterable[Any]]:
     items: Iterable[Any] = zip(*columns) if is_mapping else columns[0]  # noqa: B905 - counted above
     if len(lengths) == 1:
         return iter([items])
-    if len(set(lengths)) == 1 and lengths[0]:  # This is faster.
+    # Both forms below cut one shared iterator into pieces. The first is faster, but needs equal lengths.
+    if len(set(lengths)) == 1 and lengths[0]:
         return zip(*repeat(iter(items), lengths[0]), strict=True)
     return map(islice, repeat(iter(items)), lengths)

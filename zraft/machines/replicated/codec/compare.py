@@ -2,6 +2,10 @@
 
 ``==`` would not do: it takes 1 for 1.0, a Counter for a dict, and 09:00 in Berlin for 08:00 in UTC. This module uses
 neither the annotations nor the format, so it also finds what the writer has overlooked.
+
+A `_Pair` has all originals at one path, such as one field of all records in a list, and their copies. A *record* is a
+Struct, dataclass or model, and its `Layout` gives access to its fields. A record is *flattened* if it was stored as a
+dict. A *doubt* is an iterator, function or cache, of which no comparison can tell whether it equals its copy.
 """
 
 import re
@@ -111,12 +115,16 @@ class Comparer:
         """Compare each named value with its copy; raise `Refused` if they differ.
 
         Attributes that are no fields are compared last. Those that differ are returned.
+
+        The steps: compare the fields, check that each shared object has only one copy, compare the other attributes,
+        and collect the `doubts`.
         """
         self._walk(*(_Pair(None, [value], [copy], name) for name, value, copy in roots))
         if self._checks_sharing or self._attributes:
             for pair in self._objects:
-                first = map(self._copy_of.setdefault, map(id, pair.values), pair.copies)
-                if any(list(map(is_not, first, pair.copies))) and self._checks_sharing:
+                # This fills `_copy_of`, which the attributes need too. So `list` consumes all of it in any case.
+                first_copies = map(self._copy_of.setdefault, map(id, pair.values), pair.copies)
+                if any(list(map(is_not, first_copies, pair.copies))) and self._checks_sharing:
                     raise Refused(pair.path, "holds an object that would not stay one with its other places")
         self._is_in_fields = False
         differing = {}
@@ -127,6 +135,7 @@ class Comparer:
             except Refused as refusal:
                 differing[attribute] = refusal
         for pair in self._opaque:
+            # The first doubt about any of the objects: "iterator" or "function".
             if what := next(filter(None, map(doubt_about, pair.values, pair.copies, repeat(self._copy_of))), ""):
                 self.doubts[pair.path] = what
         return differing
@@ -136,7 +145,7 @@ class Comparer:
         self._waiting = deque(pairs)
         while self._waiting:
             pair = self._waiting.popleft()
-            if self._compared is not None and len(pair.values) > 1:
+            if self._compared is not None and len(pair.values) > 1:  # Drop repetitions of an object and its copy.
                 distinct = dict(zip(_ids(pair), zip(pair.values, pair.copies, strict=True), strict=True))
                 pair.values, pair.copies = map(list, zip(*distinct.values(), strict=True))
             value_types = [pair.kind] if pair.kind is not None else list(map(type, pair.values))
@@ -149,6 +158,7 @@ class Comparer:
             elif len(kinds) == 1:
                 self._compare(pair, kinds.pop())
             elif not (kinds <= PLAIN and _has_same_bytes(pair)):
+                # Split the pair into one for each type.
                 kinds_in_order = sorted(kinds, key=value_types.index)
                 self._waiting += (pair.where(map(is_, value_types, repeat(kind)), kind) for kind in kinds_in_order)
 
@@ -158,6 +168,7 @@ class Comparer:
         for position, (value, copy) in enumerate(zip(pair.values, pair.copies, strict=True)):
             for side, one, other in ((pair.values, value, copy), (pair.copies, copy, value)):
                 if self._takes_flattened and type(other) in (dict, list) and layout_of(type(one)) is not None:
+                    # A shared record is flattened only once, so that it stays one object.
                     side[position] = self._flat.get(id(one)) or self._flat.setdefault(
                         id(one), flattened(one, self._left_out)
                     )
@@ -174,12 +185,14 @@ class Comparer:
         is_container = issubclass(kind, (*SEQUENCE, *MAPPINGS))
         if not is_container and layout is None and kind.__eq__ is not object.__eq__ and not callable(pair.values[0]):
             _check(pair, pair.values == pair.copies)
+            # Of the scalars, only a bytearray is mutable, so only its identity matters.
             self._objects += [pair] if kind is bytearray and self._is_in_fields else []
             return
         if not issubclass(kind, tuple):
             pair = self._note_objects(pair)
         if (compared := self._compared) is not None:  # Skip the objects that were compared before.
             before = len(compared)
+            # For each object, the pair in which it first occurred. It is new if that is this pair.
             firsts = list(map(compared.setdefault, _ids(pair), repeat(pair)))
             if len(compared) == before:
                 return
@@ -201,13 +214,17 @@ class Comparer:
             values, copies = (layout.held(each, name, self._left_out) for each in (pair.values, pair.copies))
             self._waiting.append(_Pair(pair, values, copies, name))
         for name in sorted(layout.attributes_in(pair.values) | layout.attributes_in(pair.copies)):
-            holders = pair.where(name in vars(each) for each in pair.values) if name in layout.caches else pair
-            if name in layout.caches and not all(name in vars(each) or is_frozen(each) for each in holders.copies):
+            # A cache is compared only in the records that have filled it.
+            if name in layout.caches:
+                owners = pair.where(name in vars(each) for each in pair.values)
+            else:
+                owners = pair
+            if name in layout.caches and not all(name in vars(each) or is_frozen(each) for each in owners.copies):
                 self.doubts[Place(pair, name).path] = CACHE
             if self._is_in_fields:
-                self._attributes.append(((kind, name), _attribute(holders, name)))
+                self._attributes.append(((kind, name), _attribute(owners, name)))
             else:
-                self._waiting.append(_attribute(holders, name))
+                self._waiting.append(_attribute(owners, name))
 
     def _note_objects(self, pair: _Pair) -> _Pair:
         """Record objects as visited, and return those still to compare. An attribute may form a cycle."""

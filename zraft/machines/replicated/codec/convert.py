@@ -3,6 +3,11 @@
 A value that fits its annotation stays the very same object. So nothing is lost, and no ``__post_init__`` runs again.
 
 The methods that return a `Call` are generators, which `trampoline` runs, so that values of any depth can be converted.
+In them, ``yield call`` stands for a recursive call, and evaluates to its result.
+
+A *shape* is a compiled annotation; its *unlimited* types are the scalar types that it accepts without constraints. A
+*record* is a Struct, dataclass or model. A *step* is a field name or an index in the path of an error. The values of a
+call are *simple* as long as plain MessagePack would keep them, so that a client need not use the exact codec.
 """
 
 import copy
@@ -81,6 +86,7 @@ class Converter:
             return run(self._each([(value, shape, step)]))[0]
         except Misfit as misfit:
             steps = [f"[{each}]" if type(each) is int else f".{each}" for each in self._steps[1:]]
+            # A long path is shown by its last steps, after an ellipsis.
             misfit.path = step + "…" * (len(steps) > _STEPS_SHOWN_MAX) + "".join(steps[-_STEPS_SHOWN_MAX:])
             raise
 
@@ -135,10 +141,12 @@ class Converter:
                 (converted,) = shape.converted([value], is_wire=self._is_wire)
             except ValueError as error:
                 raise Misfit(f"{error}{conversion_for(kind)}") from None
+            # A value of an accepted type stays the same object; converting it has only checked its constraints.
             is_kept = (kind in shape.scalars or is_time and type(converted) is not str) and not self._is_wire
             if not is_kept and not (self._keeps_ints and kind is int and type(converted) is float):
                 value = converted
                 is_time = isinstance(converted, (Real.datetime, time))
+        # Plain MessagePack would lose the zone or the fold of a time, and may return a bytearray as bytes.
         self.is_simple &= not (is_time and (value.tzinfo is not None or value.fold)) and type(value) is not bytearray
         return value
 
@@ -157,12 +165,13 @@ class Converter:
             value = flattened(value)
         is_mapping = isinstance(value, dict)
         container = shape.mapping if is_mapping else shape.sequence
+        # The records that this value may stand for: a dict for an ordinary one, and a sequence for an array-like one.
         records = [each for each in shape.records if each.is_array != is_mapping or each.is_root]
         if records and (container is None or (self._is_wire and shape.begins_with_record)):
             return self._new_record(value, records)
         if container is None:
             raise Misfit(shape.expected(value))
-        if len(value) not in shape.lengths.get(is_mapping, (len(value),)):
+        if len(value) not in shape.lengths.get(is_mapping, (len(value),)):  # Without a constraint, any length fits.
             raise Misfit(f"Expected `{' | '.join(shape.names)}` of another length than {len(value)}")
         return self._mapping(value, shape) if is_mapping else self._sequence(value, shape)
 
@@ -184,14 +193,16 @@ class Converter:
         return (yield from self._each(zip(given, repeat(shape), count())))
 
     def _sequence(self, value: Any, shape: Shape) -> Call:
+        """Convert a sequence. It stays the same object if its type fits and no item changes."""
         kind = shape.sequence
-        if shape.row is None:
+        if shape.row is None:  # All items have one shape. A *row* has a shape for each position.
             is_unordered = kind is OrderedSet and isinstance(value, table.SETS)
             items = yield from self._all(OrderedSet(value) if is_unordered else value, shape.item)
         else:
             defaults = list(getattr(kind, "_field_defaults", {}).values())
             if not len(shape.row) - len(defaults) <= len(value) <= len(shape.row):
                 raise Misfit(f"Expected `{kind.__name__}` of length {len(shape.row)}, got {len(value)}")
+            # Fill the missing last items of a NamedTuple with their defaults.
             given = [*value, *defaults[len(defaults) + len(value) - len(shape.row) :]]
             items = yield from self._each(zip(given, shape.row, count()))
         self.is_simple &= kind is not deque
@@ -205,10 +216,11 @@ class Converter:
             raise Misfit(str(error)) from None
 
     def _mapping(self, value: Any, shape: Shape) -> Call:
+        """Convert a mapping. It stays the same object if its type fits and no key or value changes."""
         keys = yield from self._all(value, shape.key)
         if shape.keyed is None:
             items = yield from self._all(value.values(), shape.value)
-        else:
+        else:  # A TypedDict has a shape for each key.
             if missing := sorted(shape.required - value.keys()):
                 raise Misfit(f"Object missing required field `{missing[0]}`")
             self.is_simple &= value.keys() <= shape.keyed.keys()
@@ -242,7 +254,7 @@ class Converter:
         ]
         for (given, _, name), converted in zip(parts, (yield from self._each(parts)), strict=True):
             if converted is not given:
-                result = copy.copy(value) if result is value else result
+                result = copy.copy(value) if result is value else result  # Copy it at the first change.
                 set_field(result, name, converted)
         self.records.append((record, (result,), None))
         return result
@@ -334,6 +346,7 @@ def _fields_for(value: Any, records: list[Record]) -> tuple[Record, dict[Any, An
         raise Misfit(f"Invalid tag {tag!r:.40}")
     if isinstance(value, dict):
         return record, given
+    # Surplus items get their positions as keys, so that the caller reports them as unknown fields.
     return record, dict(zip([*record.fields, *range(len(record.fields), len(items))], items, strict=False))
 
 

@@ -30,10 +30,12 @@ def doubt_about(value: Any, copy: Any, copy_of: Mapping[int, Any]) -> str:
 
 def _is_same(value: Any, copy: Any, copy_of: Mapping[int, Any], depth: int) -> bool:
     """Return whether a callable, or a part of one, certainly equals its copy: same code, defaults and closure."""
+    # It is the same if `copy` is the very object, or its known copy. Only a callable that is no record needs more.
     if copy_of.get(id(value), value) is copy and (value is copy or layout_of(type(value)) or not callable(value)):
         return True
     if type(value) is not type(copy) or depth > _DEPTH_MAX:
         return False
+    # A hashable value counts as immutable, so ``==`` decides.
     if type(value) in PLAIN or (not callable(value) and type(value).__hash__ is not None and type(value) is not tuple):
         return bool(value == copy)
     ours = _parts(value)
@@ -53,7 +55,7 @@ def _parts(value: Any) -> tuple[Any, ...] | None:
         return value.__code__, value.__defaults__, *(value.__kwdefaults__ or {}).items(), *vars(value).items(), *cells
     if isinstance(value, functools.partial):
         return value.func, value.args, *value.keywords.items()
-    if hasattr(value, "__self__"):
+    if hasattr(value, "__self__"):  # A bound method, or a built-in function.
         return getattr(value, "__func__", None) or value.__name__, value.__self__
     if type(value).__module__ == "operator":  # Such as an attrgetter.
         return (repr(value),)
@@ -65,7 +67,7 @@ def is_frozen(value: Any, depth: int = 0) -> bool:
     kind = type(value)
     layout = layout_of(type(value))
     if layout is None and not isinstance(value, tuple):
-        return kind.__hash__ is not None
+        return kind.__hash__ is not None  # A hashable value counts as immutable.
     if layout is not None:
         options = getattr(kind, "__struct_config__", None) or getattr(kind, "__dataclass_params__", None)
         if not (getattr(options, "frozen", False) or getattr(kind, "model_config", {}).get("frozen")):

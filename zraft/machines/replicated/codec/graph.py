@@ -2,6 +2,12 @@
 
 A walk finds the distinct objects, and puts the large ones into pools, by annotation and type. Each pool is an ordinary
 column, and other columns refer to it. A small object is still copied to each occurrence, which costs a constant factor.
+
+A *shape* is a compiled annotation. A `Job` is a column that is still to be written. A record is *flattened* if it is
+written as a dict. Under *canonical* rules, equal values must give equal bytes. Then each value gets a *token*, a key
+that only equal values share, and of all equal large objects only the first is pooled.
+
+`_visit` and `_add_parts` call each other by ``yield``, through `trampoline`, so that values may have any depth.
 """
 
 import enum
@@ -101,7 +107,11 @@ class GraphWriter(Writer):
         """The pools in the order of their numbers, each with the first column that refers to it."""
 
     def write(self, roots: Sequence[Root], *, has_links: bool = True) -> Table:
-        """Encode values as a `Graph`, or as a tree if canonical rules call for one; raises `Refused`."""
+        """Encode values as a `Graph`, or as a tree if canonical rules call for one; raises `Refused`.
+
+        The steps: walk the values to find the large objects, give each its position in its pool, write the columns of
+        the values and of the pools, and list the order in which a reader must build the pooled objects.
+        """
         size = sum(self._walk(value, shape, name).size for name, value, shape in roots)
         if self._rules.is_canonical and size <= max(CANONICAL_TREE_MAX, SAVING_MIN * self._pooled_size):
             self._found = {}
@@ -116,6 +126,7 @@ class GraphWriter(Writer):
         for pool, job in self._referred:  # The list grows meanwhile.
             self._with_flattened.update([self._number] * pool.has_flattened)  # Only if it has flattened records.
             pools.append(self._columns(_PoolJob(job, pool.values, job.shape)))
+        # The pooled objects, grouped by height and pool. Each group becomes one item of `Graph.order`.
         steps = groupby(sorted(map(attrgetter("height", "pool.number"), self._pooled)))
         self.needs_current = True
         links = self._shared.links(self._with_flattened) if has_links else {}
@@ -125,6 +136,7 @@ class GraphWriter(Writer):
         """Write pooled objects as references, and all other values as `Writer` does."""
         if job.keys is not None or isinstance(job, _PoolJob) or not self._found or _are_short(job.values):
             return super()._column(job)
+        # A small object is not in `_found`. `_ENTERED` stands in for it here only because it has no pool.
         found = [self._found.get(self._key(each, job.shape), _ENTERED) for each in job.values]
         pools = [each.pool for each in found]
         if len(set(pools)) > 1:
@@ -184,12 +196,14 @@ class GraphWriter(Writer):
         is_row = (
             shape.row is not None and isinstance(value, tuple(table.SEQUENCES)) and length_hint(value) == len(shape.row)
         )
+        # Objects share a pool if they are written alike. ``key[1]`` is their shape or their record class.
         group = key[1], kind, is_row, found.has_flattened
         first = self._by_token.setdefault((group, found.token), found) if self._rules.is_canonical else found
         if first is found:
             found.pool = self._pools.get(group) or self._pools.setdefault(
                 group, _Pool(has_flattened=found.has_flattened)
             )
+            # From here on a number is its token, which keeps the tokens of its parents short.
             found.token, found.height = len(self._pooled), found.height + 1
             self._pooled.append(found)
             self._pooled_size += own_size
@@ -203,7 +217,7 @@ class GraphWriter(Writer):
         own_size = 1
         is_canonical = self._rules.is_canonical
         for value, shape, step in parts:
-            if (key := self._key(value, shape))[1] is None:
+            if (key := self._key(value, shape))[1] is None:  # A small scalar.
                 own_size += 1 + (len(value) // TEXT_PER_VALUE if type(value) in (str, bytes) else 0)
                 if is_canonical:
                     tokens.append(_token_of(value))
@@ -211,6 +225,7 @@ class GraphWriter(Writer):
             part = self._found.get(key) or (yield self._visit(value, shape, key, Place(place, step)))
             if part is _ENTERED:
                 raise Refused(Place(place, step).path, CYCLE)
+            # A pooled part counts as one reference in `own_size`. The rest of its size goes into `found` directly.
             own_size += part.size if part.pool is None else 1
             found.size += 0 if part.pool is None else part.size - 1
             found.height, found.has_flattened = (
@@ -249,7 +264,9 @@ def _token_of(value: Any) -> object:
     """Return a key that is equal only for identical scalars. A value that the writer refuses equals no other."""
     kind = type(value)
     if kind in PLAIN or isinstance(value, enum.Enum):
-        return kind, encode(value) if kind is float else value
+        # The bytes of a float tell 0.0 from -0.0, and make NaN equal itself.
+        token = encode(value) if kind is float else value
+        return kind, token
     try:
         return kind, scalar_of(kind).write([value])
     except (KeyError, ValueError):

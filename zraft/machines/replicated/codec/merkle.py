@@ -1,6 +1,10 @@
 """The digest of the values in a table, as a Merkle tree: each container is represented by the hash of its contents.
 
 So a tree and a graph of equal values have the same digest. The links and the split into columns do not affect it.
+
+A *tree* has a copy of a shared object at each of its places, and *links* that say which copies are one object. A
+*graph* has each large object once. A `Node` is a column while it is decoded. The *token* of a value is what stands for
+it in the hash of its container.
 """
 
 from collections.abc import Iterable
@@ -35,16 +39,17 @@ def _tokens(node: Node) -> list[Any]:
     if kind == table.MIXED:
         return merged(node)
     within = (each.values for each in node.within)
-    if kind == table.ENUM:
+    if kind == table.ENUM:  # The kind, the name of the class if any, and the member's value.
         return list(zip(repeat(kind), repeat(node.info), *within))
-    if kind == table.RECORD:
+    if kind == table.RECORD:  # A short hash of the class and the field names, and the token of each field.
         return _hashed(zip(repeat(sha256(node.column.info).digest()[:8], len(node.rows)), *within, strict=True))
+    # A container: its kind, its `maxlen` or factory if any, and the tokens of its items.
     return _hashed(zip(repeat(kind), traits(node) or repeat(None), map(tuple, contents_of(node))))
 
 
 def _of_scalars(kind: str, data: msgspec.Raw) -> list[Any]:
     """Return the hash input for each value of a column of scalars. A long text is replaced by its hash."""
-    if kind in (ABSENT_KIND, "unset"):
+    if kind in (ABSENT_KIND, "unset"):  # These types have only one value each.
         return [(kind,)] * len(READERS[kind](data))
     if kind not in (PLAIN_KIND, LARGE_KIND):
         rows = zip(repeat(kind), time_rows(data) if kind in TIMES else _decode_items(data))
@@ -52,7 +57,7 @@ def _of_scalars(kind: str, data: msgspec.Raw) -> list[Any]:
     values = READERS[kind](data)
     if kind == LARGE_KIND:
         values = [(kind, hex(each)) if type(each) is int and each not in _PLAIN_INTS else each for each in values]
-    if max(map(length_hint, values), default=0) >= LONG_TEXT:
+    if max(map(length_hint, values), default=0) >= LONG_TEXT:  # `length_hint` is 0 for a number.
         values = [_hashed([each])[0] if length_hint(each) >= LONG_TEXT else each for each in values]
     return values
 

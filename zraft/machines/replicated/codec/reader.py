@@ -3,6 +3,9 @@
 `Columns` calls `_values` for each column, after its child columns. A user's ``__post_init__`` runs to derive
 attributes, but must not change the stored data. So afterwards, all that it could reach is *refilled* with the decoded
 contents.
+
+A `Node` is a column while it is decoded, and `within` has its child columns. It is *exposed* if a ``__post_init__`` can
+reach its values. A *shape* is a compiled annotation. An *attribute* is a value of a record that is no field.
 """
 
 import enum
@@ -62,7 +65,8 @@ def _values(node: Node) -> list[Any]:
         return _records(node)
     if kind == table.ENUM:
         values = node.within[0].values
-        return list(map({each: _member(node.shape, node.info, each) for each in set(values)}.__getitem__, values))
+        members = {each: _member(node.shape, node.info, each) for each in set(values)}
+        return list(map(members.__getitem__, values))
     if kind == table.MIXED:
         return merged(node)
     return _mappings(node) if kind in MAPPINGS else _sequences(node)
@@ -71,7 +75,11 @@ def _values(node: Node) -> list[Any]:
 def _member(shape: Shape, name: str | None, value: Any) -> enum.Enum:
     """Return the enum member for a value. Without a class `name`, use the first annotated enum of that value type."""
     for kind in shape.enums:
-        if kind.__name__ == name if name else len(shape.enums) == 1 or wire_type(kind) is type(value):
+        if name:
+            is_match = kind.__name__ == name
+        else:
+            is_match = len(shape.enums) == 1 or wire_type(kind) is type(value)
+        if is_match:
             return kind(value)
     raise ValueError("this process lacks a hint for this enum")
 
@@ -93,14 +101,20 @@ def _mappings(node: Node) -> list[Any]:
     contents = contents_of(node)
     if kind is defaultdict:
         return [defaultdict(table.FACTORIES[name], each) for each, name in zip(contents, traits(node), strict=True)]
-    return list(map(Counter, map(dict, contents)) if kind is Counter else map(kind, contents))
+    # A Counter would count the pairs, so it gets them as a dict.
+    mappings = map(Counter, map(dict, contents)) if kind is Counter else map(kind, contents)
+    return list(mappings)
 
 
 def _records(node: Node) -> list[Any]:
-    """Make the records of a column. A field that the column lacks gets its default."""
+    """Make the records of a column. A field that the column lacks gets its default.
+
+    The records are created with their fields, and ``__post_init__`` runs. Then the fields are set again, in case it has
+    changed them, and the stored attributes are set.
+    """
     record = node.record
     count = len(node.rows)
-    if not node.start:
+    if not node.start:  # A column may be built in several slices. The first makes the defaults for all.
         node.defaults = {}
         for name, field in record.fields.items():
             if name not in node.info.fields:
@@ -130,6 +144,7 @@ def _structs(record: Record, columns: list[list[Any]], count: int) -> list[Any]:
     """Construct `count` Structs from the values of each field; by position if possible, which is faster."""
     kind = record.kind
     names = record.kind.__struct_fields__
+    # If `__match_args__` has all fields, none of them is keyword-only.
     if columns and kind.__match_args__ == names and (made := _call_or_none(list, map(kind, *columns))) is not None:
         return made  # type: ignore[no-any-return]
     rows = zip(*columns, strict=True) if columns else repeat((), count)
@@ -141,7 +156,7 @@ def _struct(kind: Any, fields: dict[str, Any]) -> Any:
     made = _call_or_none(kind, **fields)
     if made is None:
         made = _without_post_init(kind)(**fields)
-        vars(object)["__class__"].__set__(made, kind)
+        vars(object)["__class__"].__set__(made, kind)  # Give it its real class, even if that is frozen.
     return made
 
 
@@ -210,6 +225,8 @@ def _refill(node: Node) -> None:
     for each, decoded in zip(node.values, fresh, strict=True):
         each.clear()
         if isinstance(each, dict):
-            (OrderedDict if isinstance(each, OrderedDict) else dict).update(each, decoded)
+            base = OrderedDict if isinstance(each, OrderedDict) else dict  # The `update` of a Counter would add.
+            base.update(each, decoded)
         else:
-            (each.update if isinstance(each, set | OrderedSet) else each.extend)(decoded)
+            fill = each.update if isinstance(each, set | OrderedSet) else each.extend
+            fill(decoded)

@@ -56,7 +56,9 @@ class Layout:
 
     def held(self, records: Sequence[Any], name: str, left_out: Container[Attribute] = ()) -> list[Any]:
         """Return one attribute of each record, without filling a cache; `ABSENT` where it is not set."""
-        return [vars(each).get(name, ABSENT) for each in records] if name in self.caches else values_of(records, name)
+        if name in self.caches:
+            return [vars(each).get(name, ABSENT) for each in records]
+        return values_of(records, name)
 
     def blank(self, count: int) -> list[Any]:
         """Create `count` uninitialized instances; not for a Struct."""
@@ -77,6 +79,7 @@ class ModelLayout(Layout):
         self.post_init = (lambda model: model.model_post_init(None)) if kind.__pydantic_post_init__ else None
         self._private = frozenset(kind.__private_attributes__)
         self._empty_slots = () if kind.__pydantic_root_model__ else (models.EXTRA, models.PRIVATE)
+        # The set of given fields, and the extra fields, which a RootModel lacks.
         self.always_stored = (models.FIELDS_SET, *self._empty_slots[:1])
 
     def attributes_in(self, records: Sequence[Any]) -> set[str]:
@@ -88,8 +91,8 @@ class ModelLayout(Layout):
         values = super().held(records, name)
         if name != models.FIELDS_SET:
             return values
-        new = {each for each in self.fields if (self._kind, each) in left_out}
-        return ["\0".join(sorted(each - new)) for each in values]
+        not_enabled = {each for each in self.fields if (self._kind, each) in left_out}
+        return ["\0".join(sorted(each - not_enabled)) for each in values]
 
     def blank(self, count: int) -> list[Any]:
         """Create `count` models whose fields are not set yet."""
@@ -152,5 +155,6 @@ def flattened(record: Any, left_out: Container[Attribute] = ()) -> dict[str, Any
         value = getattr(record, name, msgspec.UNSET)
         if value is not msgspec.UNSET and (kind, name) not in left_out:
             fields[stored] = value
+    # Only a pydantic model has `always_stored`. Its extra fields count as fields here.
     fields |= (getattr(record, models.EXTRA) or {}) if layout.always_stored else {}
     return list(fields.values()) if config is not None and config.array_like else fields

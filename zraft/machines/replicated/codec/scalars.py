@@ -83,7 +83,8 @@ def zone_of(zone: tzinfo | None) -> Zone:
         return None
     if type(zone) is timezone:
         offset, *name = zone.__getinitargs__()  # type: ignore[attr-defined]
-        return offset, name[0] if name else None
+        given_name = name[0] if name else None
+        return offset, given_name
     if type(zone) is zoneinfo.ZoneInfo and zone.key in zone_keys():
         return zone.key
     if is_pydantic_zone(zone):
@@ -109,7 +110,7 @@ def missing_zones(columns: Iterable[Column]) -> list[str]:
 
 def _zone(zone: Zone) -> tzinfo | None:
     """Recreate a time zone from the result of `zone_of`."""
-    if isinstance(zone, tuple):
+    if isinstance(zone, tuple):  # An offset, and a name or None.
         return timezone(zone[0]) if zone[1] is None else timezone(zone[0], zone[1])
     if zone is not None and zone not in zone_keys():  # Otherwise the name would pick a module of tzdata to import.
         raise Unreadable(str(MissingZone(zone)))
@@ -127,6 +128,7 @@ def _write_times(values: Sequence[Any], times: list[time], dates: list[date]) ->
     given = list(map(attrgetter("tzinfo"), values))
     zones: dict[Zone, int] = {}  # Equal zones may be several objects, which must not change the bytes.
     distinct = dict(zip(map(id, given), given, strict=True))
+    # By the id of each zone object: the position of its zone in `zones`.
     numbers = {key: zones.setdefault(zone_of(each), len(zones)) for key, each in distinct.items()}
     folded = list(compress(count(), map(attrgetter("fold"), values)))
     return encode(_Times(times, folded, list(zones), list(map(numbers.__getitem__, map(id, given))), dates))

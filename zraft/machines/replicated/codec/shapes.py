@@ -1,4 +1,9 @@
-"""Compiles annotations into shapes, which tell the codec which types are accepted where."""
+"""Compiles annotations into shapes, which tell the codec which types are accepted where.
+
+A `Shape` stands for one annotation, with all members of its union. It refers to further shapes for the items of its
+containers, and to a `Record` for each annotated Struct, dataclass or model. The *wire type* of a scalar is the type
+that it has in plain MessagePack, such as str for a UUID. An ``info`` is a type as `msgspec.inspect` describes it.
+"""
 
 import enum
 from collections.abc import Sequence
@@ -72,7 +77,9 @@ class Shape:
         self.names: list[str] = []
         """The names of all accepted types, for error messages."""
         self.scalar_annotations: list[Any] = []
+        """The annotation of each scalar member, with its constraints; also each enum and Literal."""
         self._decoder: msgspec.msgpack.Decoder[Any] | None = None
+        """Decodes a list of any of the `scalar_annotations`. `_prepare` sets either this or `_members`."""
         self._members: list[Shape] = []
         """A shape for each of the `scalar_annotations`, if msgspec refuses their union."""
 
@@ -97,7 +104,8 @@ class Shape:
             # msgspec knows only the scalars of a union, and sees a Decimal as a str.
             kind, is_union = type(values[0]), len(self.scalar_annotations) < len(self.names)
             is_other = kind not in self.scalars and (is_union or kind not in PLAIN)
-            raise ValueError(self.expected(values[0]) if is_other else str(error).partition(" - at `$")[0]) from None
+            message = self.expected(values[0]) if is_other else str(error).partition(" - at `$")[0]
+            raise ValueError(message) from None
 
     def _prepare(self) -> None:
         """Create one decoder for all scalar annotations; if msgspec cannot, create a shape for each of them."""
@@ -139,6 +147,7 @@ class Shape:
         for each in self.records:
             if each.kind is kind:
                 return each
+        # The first annotated base that knows it as a subclass.
         return next(filter(None, (each.subclass(kind) for each in self.records if issubclass(kind, each.kind))), None)
 
 
@@ -271,6 +280,7 @@ class _Builder:
         limits = limits_of(info)
         if (scalar := scalar_type(info)) is not None:
             shape.scalars.add(scalar)
+            # Only a type without constraints is unlimited.
             shape.unlimited |= set() if limits else {scalar}
             shape.scalar_annotations.append(Annotated[scalar, msgspec.Meta(**limits)] if limits else scalar)
             return scalar
@@ -299,10 +309,12 @@ class _Builder:
             for each in infos
             if any(hasattr(part, "cls") and not is_any(part) and not scalar_type(part) for _, part in parts_of(each))
         ]
+        # The outline of an item type lists the classes within it. All items must have classes, and the same outline.
         outlines = [[getattr(part, "cls", type(part)) for _, part in parts_of(each)] for each in with_classes]
         if not with_classes:
             return ANY
-        return self.shape(with_classes[0]) if len(with_classes) == len(infos) == outlines.count(outlines[0]) else None
+        all_agree = len(with_classes) == len(infos) == outlines.count(outlines[0])
+        return self.shape(with_classes[0]) if all_agree else None
 
     def _add_container(self, shape: Shape, info: Any, collection: type | None) -> Any:
         """Add a mapping or sequence to the types that a shape accepts; return its Python type."""

@@ -40,7 +40,7 @@ class SharedObjects:
         In the columns whose numbers are in `with_flattened`, an object that holds a record comes back changed. So it
         must not be linked to its unflattened copies, and gets its negated id as its key.
         """
-        if len(self._ids) == self._count:
+        if len(self._ids) == self._count:  # No object has occurred twice.
             return {}
         keys = {
             number: [-id(each) if _has_record(each) else id(each) for each in values]
@@ -49,6 +49,7 @@ class SharedObjects:
             for number, values in self._columns.items()
         }
         counts = Counter(chain.from_iterable(keys.values()))
+        # Number the objects that occur more than once. Only the columns with such an object get links.
         groups = {key: group for group, key in enumerate(key for key, count in counts.items() if count > 1)}
         return {
             number: list(map(groups.get, column))
@@ -60,6 +61,7 @@ class SharedObjects:
 def contains_itself(values: Iterable[Any]) -> bool:
     """Return whether the values contain a reference cycle."""
     entered: dict[int, bool] = {}  # By id: whether the search is still within the object.
+    # A depth-first search. The stack has the id of each entered object, and its parts that are still to be visited.
     stack: list[tuple[int, Iterator[Any]]] = [(0, iter(values))]
     while stack:
         for each in stack[-1][1]:
@@ -71,7 +73,7 @@ def contains_itself(values: Iterable[Any]) -> bool:
                 entered[id(each)] = True
                 stack.append((id(each), iter(_parts(each))))
                 break
-        else:
+        else:  # All parts are visited, so leave this object.
             entered[stack.pop()[0]] = False
     return False
 
@@ -88,18 +90,18 @@ class Size(NamedTuple):
 
 def size_of(value: Any) -> Size:
     """Return the size of a value, in a time that is linear in its distinct objects. A cycle counts once."""
-    sizes: dict[int, tuple[int, int, int]] = {}
+    sizes: dict[int, tuple[int, int, int]] = {}  # By id: the values, objects and depth of each object.
     # Each object is taken twice: first alone, and after its inner objects again, with them and its own count of values.
     waiting: list[tuple[Any, list[Any] | None, int]] = [(value, None, 0)]
     deepest = 0
     while waiting:
         each, inner, count = waiting.pop()
-        if inner is not None:
+        if inner is not None:  # The second time: add up its own size and those of its inner objects.
             values, objects, depths = zip((count, 1, 0), *(sizes[id(part)] for part in inner), strict=True)
             depth = 1 + max(depths) if isinstance(each, (*SEQUENCE, dict)) else 0
             size = (min(sum(values), SIZE_MAX), min(sum(objects), SIZE_MAX), depth)
             sizes[id(each)], deepest = size, max(deepest, depth)
-        elif id(each) not in sizes:
+        elif id(each) not in sizes:  # The first time. The provisional size is what a cycle back to it counts.
             sizes[id(each)], parts = (1, 0, 0), list(_parts(each))
             inner = [part for part in parts if type(part) not in PLAIN]
             texts = (len(part) // TEXT_PER_VALUE for part in parts if type(part) in (str, bytes, bytearray))
@@ -115,6 +117,7 @@ def require_size(name: str, value: Any, values_max: int, fix: str) -> None:
 
 def long_texts(values: Sequence[Any]) -> list[Any]:
     """Return the long texts among plain values. A large column is searched only if a sample has such a text."""
+    # The sample is every 17th and every 23rd value. `length_hint` is 0 for a number.
     sample = values if len(values) < _SAMPLED_FROM else [*values[::17], *values[::23]]
     if max(map(length_hint, sample), default=0) < LONG_TEXT:
         return []
@@ -129,7 +132,7 @@ def _has_record(value: Any) -> bool:
         if id(last := waiting.pop()) not in seen:
             seen.add(id(last))
             waiting += _parts(last)
-    return bool(waiting)
+    return bool(waiting)  # The loop has stopped at a record, or has run out of values.
 
 
 def _parts(value: Any) -> Iterable[Any]:

@@ -15,6 +15,9 @@ mixed         the group of each value       `MixedInfo`                     one 
 reference     the position of each          the number of their pool
 ============  ============================  ==============================  =========================================
 
+A *record* is a Struct, dataclass or model. A *mixed* column has values of several types, and is split into a group for
+each. A *pool* has large objects that are written only once, and a *reference* points into it; see `Graph`.
+
 Each value takes a byte at least, so a short table cannot ask for much memory.
 """
 
@@ -139,8 +142,10 @@ def joined(containers: Sequence[Any], view: Callable[[Any], Iterable[Any]] = ite
     A large container is usually the only one in its column, so a single one is copied directly, which is faster.
     """
     if view is iter:
-        return list(containers[0] if len(containers) == 1 else chain.from_iterable(containers))
-    return list(view(containers[0]) if len(containers) == 1 else chain.from_iterable(map(view, containers)))
+        items = containers[0] if len(containers) == 1 else chain.from_iterable(containers)
+        return list(items)
+    viewed = view(containers[0]) if len(containers) == 1 else chain.from_iterable(map(view, containers))
+    return list(viewed)
 
 
 class Refused(TypeError):
@@ -171,7 +176,7 @@ class Place:
         steps = list[str]()
         place = self
         while place.parent is not None:
-            steps += [place.step] if place.step else []
+            steps += [place.step] if place.step else []  # The items of a container have no step.
             place = place.parent
         cut = ["…"] if len(steps) > PATH_STEPS_MAX else []
         return ".".join([place.step, *cut, *reversed(steps[:PATH_STEPS_MAX])])

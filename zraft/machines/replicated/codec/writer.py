@@ -1,7 +1,17 @@
 """Encodes Python values as a `Table` of columns.
 
 The writer keeps a queue of columns to write. Writing a column of containers or records queues a column for their items,
-or for each field. The package's docstring explains the terms, and `table` the format.
+or for each field. `table` describes the format.
+
+Terms:
+
+* A *column* has all values at one place of an annotation, such as one field of all records in a list. A `Job` is a
+  column in the queue; it has nothing to do with the job that a cluster runs.
+* A *shape* is a compiled annotation. Its *row* has a shape for each position of a tuple of fixed length.
+* A *record* is a Struct, dataclass or model. Under `Any` it is *flattened*: written as a dict.
+* A shared object is copied to each of its places, and *links* say which copies are one object. So the writer estimates
+  the size as it goes, and raises `Expands` if the copies are too many. The caller then writes a graph instead.
+* The *current* rules are those of zraft 0.12 and later. Under *canonical* rules, equal values must give equal bytes.
 """
 
 import enum
@@ -96,6 +106,8 @@ class Writer:
     ) -> None:
         self._rules = rules
         self._may_expand = may_expand
+
+        # The size estimate, and other counters.
         self._size_max = (CANONICAL_TREE_MAX if rules.is_canonical else rules.expanded_max or SIZE_MAX) // 2
         self._size = 0
         """The estimated number of values so far."""
@@ -105,6 +117,8 @@ class Writer:
         """The number of the next column."""
         self._suspects = 0
         """How many columns have suggested a reference cycle."""
+
+        # What the writer finds out about the values.
         self.needs_current = False
         """Whether zraft 0.11 could not read the table."""
         self.has_urls = False
@@ -113,14 +127,20 @@ class Writer:
         """The iterators, functions and caches whose round trip cannot be verified, by path; set by `checked`."""
         self._texts: set[int] = set()
         """The ids of the long texts so far."""
+
+        # The options.
         self._is_strict = is_strict
         self._takes_sets = takes_sets
         self._left_out = left_out
         self._stored = stored
+
+        # The records that it has written.
         self.flattened: dict[str, type] = {}
         """The classes whose objects were written as dicts for lack of an annotation, by path."""
         self.records: list[tuple[Record, Sequence[Any], Place]] = []
         """The class, objects and location of each column of records that was written."""
+
+        # The queue, and the bookkeeping for shared objects and cycles.
         self._waiting: deque[Job] = deque()
         self._shared = SharedObjects()
         self._unchecked: list[Any] = []
@@ -158,7 +178,7 @@ class Writer:
         if job.shape is ANY and any(map(layout_of, kinds)):
             kinds = self._flatten(job)
         if len(kinds) > 1:
-            return self._split(job, list(map(type, job.values)), dict.fromkeys(PLAIN))
+            return self._split(job, list(map(type, job.values)), dict.fromkeys(PLAIN))  # Primitives stay together.
         return self._column_of(job, kinds.pop())
 
     def _column_of(self, job: Job, kind: type) -> Column:
@@ -173,6 +193,7 @@ class Writer:
             return self._mappings(job, kind)
         if kind in job.shape.enums:
             self._waiting.append(Job(job, list(map(attrgetter("_value_"), job.values)), BUILT_IN))
+            # The class is named only if the union has another enum whose values have the same type.
             alike = [each for each in job.shape.enums if wire_type(each) is wire_type(kind)]
             is_named = len(alike) > 1 and (self._rules.names_members or kind is not alike[0])
             return Column(table.ENUM, info=Raw(encode(kind.__name__ if is_named else None)))
@@ -189,6 +210,7 @@ class Writer:
             for record, _, place in self.records:
                 if place is job.parent and models.is_table(record.kind):
                     raise Refused(place.path, f"holds a {record.kind.__name__}, and {models.NO_TABLE}")
+        # The advice is added only under the current rules, since the refusals of zraft 0.11 must stay as they were.
         raise Refused(job.path, _why_not(kind, job) + conversion_for(kind) * self._rules.is_current)
 
     def _require_current(self, job: Job, kind: type) -> None:
@@ -201,6 +223,7 @@ class Writer:
         """Add to the size estimate before values are collected; raise `Expands` if it is too large or repetitive."""
         self._size += size
         self._repeated += repeated
+        # It is repetitive if the copies, beyond the `SLACK`, are more than three quarters of all values.
         if (self._size > self._size_max or 4 * (self._repeated - SLACK) > 3 * self._size) and not self._may_expand:
             raise Expands
 
@@ -218,6 +241,7 @@ class Writer:
                     self._require_current(job, type(each))
                 values[position], kind = self._as_dict(each), type(each)
         self.flattened.setdefault(job.path, kind)
+        # Mark all enclosing columns, since their objects now come back changed.
         above: Any = job.parent
         while above is not None and above.number not in self._with_flattened:
             self._with_flattened.add(above.number)
@@ -227,8 +251,8 @@ class Writer:
     def _split(self, job: Job, labels: list[Any], groups: dict[Any, None]) -> Column:
         """Split a column by its values' `labels`, in order of first occurrence; labels in `groups` share a part."""
         numbers: dict[Any, int] = {}
-        of_label = {each: numbers.setdefault(groups.get(each, each), len(numbers)) for each in dict.fromkeys(labels)}
-        numbered = list(map(of_label.__getitem__, labels))
+        number_of = {each: numbers.setdefault(groups.get(each, each), len(numbers)) for each in dict.fromkeys(labels)}
+        numbered = list(map(number_of.__getitem__, labels))  # For each value, the number of its part.
         keyed = job.shape.keyed if job.keys is not None else None
         for group, number in numbers.items():
             values = list(compress(job.values, map(eq, numbered, repeat(number))))
@@ -279,12 +303,13 @@ class Writer:
         try:
             scalar = scalar_of(kind)
             if scalar.kind in TIMES and not self._rules.is_current:
+                # zraft 0.11 refuses the zones of pydantic. This raises for the first one, if there is any.
                 for zone in filter(is_pydantic_zone, map(attrgetter("tzinfo"), job.values)):
                     raise foreign_zone(zone)
             return Column(scalar.kind, Raw(scalar.write(job.values)))
         except ValueError as error:
-            is_of_zone = self._rules.is_current and kind is Real.datetime
-            raise Refused(job.path, f"holds {error}" + ", as in value.astimezone(timezone.utc)" * is_of_zone) from None
+            adds_advice = self._rules.is_current and kind is Real.datetime
+            raise Refused(job.path, f"holds {error}" + ", as in value.astimezone(timezone.utc)" * adds_advice) from None
 
     def _sequences(self, job: Job, kind: type) -> Column:
         """Write the lengths of sequences, and queue their items: in one column, or one for each position of a tuple."""
@@ -296,6 +321,7 @@ class Writer:
         row = shape.row if shape.row is not None and set(lengths) == {len(shape.row)} else None
         fits = shape.sequence is not None and (shape.row is None or row is not None)
         self._check(job, lengths, fits=fits or any(each.is_array for each in shape.records), is_mapping=False)
+        # A short tuple is tracked as a shared object only if it has more than scalars, which is known further down.
         is_short_tuple = issubclass(kind, tuple) and max(lengths) <= _FEW
         if not is_short_tuple:
             self._note_objects(job, kind, lengths)
@@ -398,6 +424,7 @@ class Writer:
         seen = self._shared.add(job.number, job.values, skips_empty=kind is tuple and not all(lengths or ()))
         size = len(job.values) + width * (len(job.values) if lengths is None else sum(lengths))
         if seen or self._size + size > self._size_max:
+            # `seen` counts the objects that occurred before. Assume that each of them is as large as the largest.
             self._grow(size, min(size, seen * (1 + width * max(lengths or [1]))))
         else:
             self._size += size
@@ -405,6 +432,7 @@ class Writer:
             return
         if seen and kind in job.kinds_above:
             self._suspects += 1
+            # The slow search runs only once: it covers all values, so it need not be repeated.
             if self._suspects == (_SUSPECTS_MAX if self._rules.is_current else 1) and contains_itself(self._unchecked):
                 raise Refused(job.path, CYCLE)
         job.kinds_above |= {kind}
@@ -427,7 +455,7 @@ def _why_not(kind: type, job: Job) -> str:
     above: Any = job
     while above is not None and not isinstance(above, _Attribute):
         above = above.parent
-    if above is not None:
+    if above is not None:  # The value is within an attribute that is no field.
         return f"holds a {name}, and is neither a field nor as __post_init__ would make it; declare it as a field"
     if any(issubclass(kind, each.kind) for each in shape.records):
         return f"holds a {name}, a subclass that has the name of another, or hints that cannot be read"
