@@ -46,7 +46,10 @@ def bench(
     wanted = [load.parse(text) for text in loads or load.DEFAULTS]
     with Client(client_config(config_file), timeout_s=30) as client:
         medians = load.compare(client, wanted, rounds, seconds, b"v" * value_bytes)
-    print(json.dumps([_as_json(*item) for item in medians.items()]) if as_json else "\n".join(table(medians)))
+    if as_json:
+        print(json.dumps([_as_json(each, speed) for each, speed in medians.items()]))
+    else:
+        print("\n".join(table(medians)))
 
 
 def table(speeds: dict[Load, Speed]) -> list[str]:
@@ -57,7 +60,7 @@ def table(speeds: dict[Load, Speed]) -> list[str]:
         for each, speed in speeds.items()
     ]
     load_width = max(len(row[0]) for row in rows)
-    return [f"{row[0]:{load_width}}  {row[1]:>10}  {row[2]:>10}  {row[3]:>16}" for row in rows]
+    return [f"{name:{load_width}}  {rate:>10}  {median:>10}  {slow:>16}" for name, rate, median, slow in rows]
 
 
 def _as_json(each: Load, speed: Speed) -> dict[str, str | int | float]:

@@ -4,6 +4,9 @@
 
 A cluster usually lives in a *run directory*, ``.zraft`` by default, with its configuration, data and logs. In a
 checkout of the repository, a command may also mean the cluster of ``config/cluster.yaml``: see `common.nearby`.
+
+A *row* is the supervisor's report on one node, as a dict. Wherever a command takes a node, the user may also give a
+role, ``leader`` or ``follower``. A command without a node means the only node of this host.
 """
 
 import json
@@ -176,16 +179,19 @@ def up(
         raise ConfigError(f"--quiet and {'--logs' if logs else '--detach'} exclude each other")
     if wait and not detach:
         raise ConfigError("--wait needs --detach; without that, the command runs until the cluster stops")
+    # Choose the cluster: that of the user's own configuration file, or else that of a run directory.
     file = _configuration(config_file, wants_directory=directory is not None or nodes is not None)
     if file is not None and directory is not None:
         raise ConfigError(TWO_CLUSTERS)
     run_dir = None if file else directory or run_directory()
+    # How the flags and `-- CMD` change the saved job. In it, None keeps a hook as it is, and NONE removes it.
     edit = flags.edit(job_of(context), run_dir)
     is_new_here = (
         run_dir is not None and directory is None and not run_dir.is_absolute() and not (run_dir / FILE).exists()
     )
     if is_new_here and edit.leader not in (None, NONE):
         _refuse_below_member()
+    # Prepare the files. The hidden option --log is given only to the background process that --detach starts.
     options = launch.UpOptions(
         nodes=nodes,
         directory=run_dir,
@@ -202,6 +208,7 @@ def up(
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
     if env_file is not None:
         _note_env_file(env_file, prepared.settings)
+    # Print the notes on the job and on the configuration.
     is_job_new = bool(edit.flags) or not launch.has_data(prepared.settings)
     notes = hook_notes.hook_notes(prepared.settings, is_job_new=is_job_new, is_supervised=True)
     with suppress(OSError):  # An output that cannot be written does not stop the cluster.
@@ -209,12 +216,15 @@ def up(
             note_unread_checkout(run_dir / FILE)
         for note in notes:
             print_note(note)
-    began_ms = boot_ms() if fresh and not yes else process_start_ms()  # A question takes as long as a person takes.
+    # The start is timed from the start of this process, unless that would include the user's answer to a question.
+    began_ms = boot_ms() if fresh and not yes else process_start_ms()
+    # The option that suggested commands need in order to find this cluster; empty for the default run directory.
     cluster_option = ("--config", file) if file else ("--dir", directory)
     cluster_flag = f"{cluster_option[0]} {shlex.quote(str(cluster_option[1]))}" if cluster_option[1] else ""
     next_steps = (
         launch.next_steps(cluster_flag, is_detached=detach) if sys.stdout.isatty() and not (logs or quiet) else ()
     )
+    # Start the cluster. In the foreground, this process is the supervisor until the cluster stops.
     if not detach:
         raise typer.Exit(launch.supervise(prepared, log=log, process_start_ms=began_ms, steps=next_steps, quiet=quiet))
     say = partial(print, flush=True)
@@ -225,8 +235,10 @@ def up(
     ):
         say(line)
     began = monotonic()
-    ready = launch.detach(prepared, timeout_s=timeout, process_start_ms=began_ms, progress=say if next_steps else None)
-    print(ready, *hook_notes.output_lines(prepared.settings, cluster_flag), *next_steps, sep="\n", flush=True)
+    ready_line = launch.detach(
+        prepared, timeout_s=timeout, process_start_ms=began_ms, progress=say if next_steps else None
+    )
+    print(ready_line, *hook_notes.output_lines(prepared.settings, cluster_flag), *next_steps, sep="\n", flush=True)
     if not wait:
         for note in launch.stop_notes(prepared.settings, cluster_flag):
             print_note(note)
@@ -331,14 +343,15 @@ def status(*, directory: Directory = None, config_file: ConfigFile = None, as_js
 
 
 def _table(rows: list[dict[str, Any]]) -> list[str]:
+    """Return the lines of ``cluster status``: a header, and for each node its aligned cells and its `_reasons`."""
     has_gateways = any("gateway" in row for row in rows)
     columns = [*_COLUMNS, "gateway"] if has_gateways else [*_COLUMNS]
-    cells = [columns, *(_cells(row, columns) for row in rows)]
-    widths = [max(len(cell[column]) for cell in cells) for column in range(len(columns))]
-    reasons = ["", *map(_reasons, rows)]
+    table = [columns, *(_cells(row, columns) for row in rows)]
+    widths = [max(len(cells[column]) for cells in table) for column in range(len(columns))]
+    reasons = ["", *map(_reasons, rows)]  # The header has no reason.
     return [
-        "  ".join([*(text.ljust(width) for text, width in zip(cell, widths, strict=True)), reason]).rstrip()
-        for cell, reason in zip(cells, reasons, strict=True)
+        "  ".join([*(text.ljust(width) for text, width in zip(cells, widths, strict=True)), reason]).rstrip()
+        for cells, reason in zip(table, reasons, strict=True)
     ]
 
 
@@ -350,8 +363,8 @@ def _cells(row: dict[str, Any], columns: list[str]) -> list[str]:
 def _reasons(row: dict[str, Any]) -> str:
     """Return why a node is not running, and why its gateway is down."""
     reasons = [row["reason"]]
-    if of_gateway := row.get("gateway_reason"):
-        reasons.append(f"gateway: {of_gateway} (it is tried again within a minute)")
+    if gateway_reason := row.get("gateway_reason"):
+        reasons.append(f"gateway: {gateway_reason} (it is tried again within a minute)")
     return "; ".join(filter(None, reasons))
 
 
@@ -379,8 +392,10 @@ def logs(
     settings = _supervised(settings, is_named(directory, config_file)) or settings
     names = [member.id for member in settings.nodes]
     node = node and resolve_role(settings, node)
-    look_for_job = JobPlace(settings, print_note).look if scripts and settings.spans_hosts else lambda: None
-    look_for_job()
+    # On several hosts, the job may run elsewhere, and its output is then not in these files. This prints a note on
+    # that.
+    note_job_place = JobPlace(settings, print_note).look if scripts and settings.spans_hosts else lambda: None
+    note_job_place()
     if node is not None and node not in (*names, "supervisor"):
         if settings.spans_hosts:
             raise InvalidRequest(f"{node}: this host has only the logs of {', '.join(names)} and supervisor")
@@ -401,7 +416,8 @@ def logs(
 
     for line in output.recorded(files, _FOLLOW_TAIL if follow and tail is None else tail):
         print(text_of(line), flush=follow)
-    for line in output.followed(files, look_for_job) if follow else ():
+    new_lines = output.followed(files, note_job_place) if follow else ()
+    for line in new_lines:
         print(text_of(line), flush=True)
 
 
@@ -500,9 +516,13 @@ def resume(node: NodeNames, directory: Directory = None, config_file: ConfigFile
 def _request(
     verb: str, names: list[str] | None, directory: Path | None, config_file: Path | None, *, strict: bool = False
 ) -> None:
-    """Send the supervisor a request for each node, and print its answers."""
+    """Send the supervisor a request for each node, and print its answers.
+
+    A request without a node name means the only node of this host. `strict` is as for `load_file`.
+    """
     settings = _load_running(directory, config_file, strict=strict)
     with ControlClient.of(settings) as control:
+        # Several names are all resolved first.
         if names and names[1:]:
             names = _names_of(control, settings, names)
         for name in names or [""]:
@@ -519,8 +539,9 @@ def _names_of(control: ControlClient, settings: Config, words: list[str] | None)
     All are resolved before any node is touched: roles change as nodes stop, and a mistyped name must harm no other
     node.
     """
-    if words and words[1:]:
-        words = [*dict.fromkeys(resolve_roles(settings, words))]
+    if words and words[1:]:  # There are several.
+        words = [*dict.fromkeys(resolve_roles(settings, words))]  # Without duplicates.
+    # The supervisor tells which node a word means. Without any word, it is asked once, for its only node.
     ask = partial(control.ask, "which", timeout_s=launch.patience_s(settings))
     return [ask(word or None).result["node"] for word in words or [""]]
 
@@ -623,6 +644,7 @@ def remove(
 
     def confirm(members: Members, name: str) -> None:
         warning = resize.failures_after_removal(members, [name])
+        # The first result is a warning to print after the removal, or an empty text.
         warnings.append(removal.confirm(settings, members, [name], warning, yes=yes)[0])
         removed.append(name)
 
@@ -671,7 +693,10 @@ def recover(
 
 
 def _load(directory: Path | None, config_file: Path | None, *, strict: bool = False) -> Config:
-    """Load the configuration of the cluster, running or not. `strict` is as for `load_file`."""
+    """Load the configuration of the cluster, running or not. With `strict`, an unknown option in it is an error.
+
+    A cluster that is found by DNS has no supervisor, so it is refused.
+    """
     refuse_discovery(os.environ.get("ZRAFT_DISCOVERY_DNS"), "zraft cluster")
     settings = _read(directory, config_file, strict=strict)
     refuse_discovery(settings.discovery.dns, "zraft cluster")
@@ -708,6 +733,7 @@ def _find_running(directory: Path | None, config_file: Path | None, *, strict: b
     settings = _load(directory, config_file, strict=strict)
     if (found := _supervised(settings, named, strict=strict)) is not None:
         return found
+    # No supervisor runs. The rest finds the most helpful explanation.
     if settings.security.key is not None:
         raise ConfigError(
             f"{settings.path}: is the file of a client; give zraft cluster commands on the host of a node"
@@ -719,6 +745,7 @@ def _find_running(directory: Path | None, config_file: Path | None, *, strict: b
             f"{settings.path}: no supervisor is running here;"
             f" if systemd runs the node, use systemctl, and otherwise start it with: {start_command(settings)}"
         )
+    # Unless the user has named a cluster, the checkout's cluster may be meant too.
     for each in (settings, *([] if named else other_cluster(settings))):
         if _has_nodes(each):
             raise Unavailable(
@@ -743,9 +770,11 @@ def _supervised(settings: Config, named: bool, *, strict: bool = False) -> Confi
     """
     if listens(settings.supervisor.control):
         return settings
+    # The supervisor may have been started with another control endpoint than the configuration has now.
     if listens((started := with_recorded_control(settings)).supervisor.control):
         return started
-    for other in [] if named else other_cluster(settings):
+    others = [] if named else other_cluster(settings)
+    for other in others:
         if listens(other.supervisor.control):
             note_checkout(settings.path)
             return load_file(CHECKOUT, strict=True) if strict else other

@@ -16,8 +16,10 @@ if __name__ == "__main__":
         signal.signal(signal.SIGTERM, signal.SIG_IGN)  # It is meant for the command.
         # A grandchild watches, since the command may wait for all of its own children.
         if not os.fork():  # noqa: TID251 - a program of its own
+            # This returns when the watch closes the pipe, or dies.
             os.read(0, 1)
-            with suppress(ProcessLookupError):  # The command has exited, and what it has left behind stays.
+            with suppress(ProcessLookupError):
+                # Signal 0 only tests whether the command exists. If it has exited, what it has left behind stays.
                 os.kill(PID, 0)
                 os.killpg(0, signal.SIGKILL)
         os._exit(0)

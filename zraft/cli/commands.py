@@ -65,10 +65,11 @@ SECTIONS = {
 """All commands as ``zraft --help`` lists them, so that it need not import their modules."""
 NAMES = [name for section in SECTIONS.values() for name in section]
 INTERRUPTED = 130
+"""The exit code after Ctrl-C: 128 plus the number of SIGINT."""
 HTTP_PORT = "2379"
 """The default of ``zraft cluster up --http``: the port of etcd."""
-# What typer raises about the command line. Newer versions of typer contain a copy of click, so its name is
-# found this way.
+# The base class of all errors that typer raises about the command line. It comes from click, of which newer versions of
+# typer contain a copy. So it cannot be imported by one name, and is looked up among the bases of `BadParameter`.
 _CommandLineError: type[Any] = next(kind for kind in typer.BadParameter.__mro__ if kind.__base__ is Exception)
 
 
@@ -180,11 +181,11 @@ def _with_port(arguments: list[str]) -> list[str]:
 
     Typer does not support options whose value is optional.
     """
-    if arguments[:2] != ["cluster", "up"] or "--http" not in arguments[: [*arguments, "--"].index("--")]:
+    options_end = [*arguments, "--"].index("--")  # The words after -- belong to the job.
+    if arguments[:2] != ["cluster", "up"] or "--http" not in arguments[:options_end]:
         return arguments
     value_at = arguments.index("--http") + 1
-    return (
-        arguments
-        if arguments[value_at : value_at + 1] and arguments[value_at].isdigit()
-        else [*arguments[:value_at], HTTP_PORT, *arguments[value_at:]]
-    )
+    has_port = value_at < len(arguments) and arguments[value_at].isdigit()
+    if has_port:
+        return arguments
+    return [*arguments[:value_at], HTTP_PORT, *arguments[value_at:]]

@@ -1,6 +1,11 @@
 """``zraft completion``: prints a script that completes commands, options and node names in a shell.
 
 The script contains all of them, so that Tab does not start Python.
+
+`_places` collects all commands with the words that can follow them. It also fills `values`, which says for each option
+what *kind* of value it takes: ``node``, ``file``, ``directory`` or ``text``. One function for each shell then writes
+both as tables, followed by a shell function. That function finds the command typed so far, in its variable ``at``, and
+offers the words of that command, or values of the expected kind.
 """
 
 import shlex
@@ -16,6 +21,7 @@ from zraft.errors import ConfigError
 app = typer.Typer(add_completion=False)
 
 _FIND_NODES = r"""sed -n 's/^ *- *{\{0,1\} *"\{0,1\}id"\{0,1\} *: *"\{0,1\}\([A-Za-z0-9._-]*\).*/\1/p' """
+"""A sed command that prints the value of each ``- id:`` in a configuration file."""
 _NODES = _FIND_NODES + '"${ZRAFT_CONFIG:-${ZRAFT_DIR:-.zraft}/cluster.yaml}" 2>/dev/null'
 """Prints the names of the nodes of the cluster, in bash and zsh."""
 _FISH_END = (
@@ -100,6 +106,7 @@ def completion(shell: Annotated[str, typer.Argument(metavar="SHELL", help="bash,
         raise ConfigError(f"SHELL: must be one of {', '.join(_SCRIPTS)}, not {shell!r}")
     values: dict[str, str] = {}
     places = list(_places(typer.main.get_command(commands.app), "zraft", values))
+    # An alias is completed like the command for which it stands.
     places += [
         place._replace(path=f"zraft {alias}")
         for alias, command in ALIASES.items()
@@ -120,9 +127,11 @@ def _places(command: Any, path: str, values: dict[str, str]) -> Iterator[_Place]
         if each.param_type_name == "argument":
             argument = argument or kind
         elif not each.hidden:
-            long = [name for name in (*each.opts, *each.secondary_opts) if name.startswith("--")]
-            words += [_Word(name, " ".join((each.help or "").split())) for name in long]
-            values |= {name: kind or "text" for name in (*each.opts, *each.secondary_opts) if not each.is_flag}
+            spellings = (*each.opts, *each.secondary_opts)
+            long_names = [name for name in spellings if name.startswith("--")]
+            words += [_Word(name, " ".join((each.help or "").split())) for name in long_names]
+            if not each.is_flag:
+                values |= dict.fromkeys(spellings, kind or "text")
     yield _Place(path, [*words, _Word("--help", "Show the help.")], argument)
     for name, each in inner.items():
         yield from _places(each, f"{path} {name}", values)

@@ -1,4 +1,8 @@
-"""``zraft config show``: the settings with which the nodes run, and where each came from."""
+"""``zraft config show``: the settings with which the nodes run, and where each came from.
+
+A node sends its settings with its status, as a `Report`. `drift.by_text` groups equal texts of several nodes: it
+returns each text once, with the names of the nodes that have it.
+"""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -63,7 +67,7 @@ def _why_not(config: Config, node: NodeId, status: Status | None) -> ZraftError:
     """Return the error that says why a node has not reported its settings."""
     if status is None:
         return unanswered(config, node)
-    if status.side is None:
+    if status.side is None:  # Only versions up to 0.11 leave this field out.
         return Unavailable(f"{node} runs zraft {status.version or '0.1.0'}, which reports no settings; upgrade it")
     return AccessDenied("this key may not read the settings; that needs the role admin")
 
@@ -83,4 +87,5 @@ def _lines(reports: Mapping[NodeId, Report]) -> Iterator[str]:
         settings = {name: each.settings[key] for name, each in reports.items() if key in each.settings}
         texts = {name: [f"{each!s:<{_VALUE_COLUMNS}}  {each.origin}"] for name, each in settings.items()}
         for text, names in drift.by_text(texts).items():
-            yield f"{key:<{width}}  {text}" + ("" if names == everyone else f"  ({names})")
+            only_on = "" if names == everyone else f"  ({names})"
+            yield f"{key:<{width}}  {text}{only_on}"

@@ -17,9 +17,10 @@ _REQUEST_S = 5.0
 def set_drained(config: Config, node: NodeId, timeout_s: float | None, *, is_drained: bool) -> Members:
     """Drain a member and wait until the job is ready elsewhere, or end a drain; return the members."""
     config, statuses = ask_all(config)
-    if old := [name for name, each in statuses.items() if each and each.leader and each.feature_level < DRAINS]:
+    # `DRAINS` is the feature level from which a node knows drains.
+    if outdated := [name for name, each in statuses.items() if each and each.leader and each.feature_level < DRAINS]:
         # An older leader would not answer at all.
-        raise InvalidRequest(f"this needs zraft 0.13 or later on all nodes; upgrade {', '.join(old)}")
+        raise InvalidRequest(f"this needs zraft 0.13 or later on all nodes; upgrade {', '.join(outdated)}")
     timeout_s = timeout_s or default_timeout_s(config, statuses)
     with Client(config, timeout_s=min(timeout_s, _REQUEST_S)) as client:
         if not is_drained:

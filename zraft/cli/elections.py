@@ -50,25 +50,29 @@ def elections(
     config = find_config(config_file)
     begin_ms = since_ms(since)
     with Client(config, timeout_s=timeout) as client:
+        # For nodes that do not answer, the event files on this host are read.
         client.history.records = LocalRecords(config)
         found = client.history.elections(term, note=print_note, unconfirmed=True)
     recent = [each for each in found if max(one.wall_ms for one in each.candidacies) >= begin_ms]
     print_terms(newest(recent, last), term, _as_keys if as_json else None, _COLUMNS, _lines)
-    if client.history.silence is not None:
+    if client.history.silence is not None:  # No node has answered, so the list came from those files alone.
         raise client.history.silence
 
 
 def _as_keys(election: ElectionRecord) -> dict[str, Any]:
     """Return an election for JSON: the values of the winner, if there is one, and all candidates."""
     candidates = [_candidate(candidacy) for candidacy in election.candidacies]
-    won: dict[str, Any] = next((each for each in candidates if each["node"] == election.leader), {})
+    winner: dict[str, Any] = next((each for each in candidates if each["node"] == election.leader), {})
     names = ("cause", "duration_ms", "votes_for", "votes_against", "time")
-    expected: list[str] = won.get("expected") or next((each["expected"] for each in candidates if each["expected"]), [])
-    of_winner = {name: won.get(name) for name in names}
+    # The voters of the election: as the winner knew them, or else as the first candidate did that has recorded them.
+    expected: list[str] = winner.get("expected") or next(
+        (each["expected"] for each in candidates if each["expected"]), []
+    )
+    winner_values = {name: winner.get(name) for name in names}
     return {
         "term": election.term,
         "leader": election.leader,
-        **of_winner,
+        **winner_values,
         "expected": expected,
         "candidates": candidates,
     }

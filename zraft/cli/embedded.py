@@ -1,4 +1,8 @@
-"""The child process of `zraft.run_node`: runs one node, and reports to `zraft.cluster.embedded` in its parent."""
+"""The child process of `zraft.run_node`: runs one node, and reports to `zraft.cluster.embedded` in its parent.
+
+The parent describes the node in an `Order`. This process answers with a `Report` on a pipe: an empty one when the node
+is ready, or the class and message of an error.
+"""
 
 import os
 import re
@@ -26,11 +30,12 @@ def main(fields: dict[str, Any]) -> None:
     """Run the node that the parent has described in the fields of an `Order`, and exit with its code."""
     order = msgspec.convert(fields, Order)
     die_with_process(order.parent)
-    os.set_inheritable(order.reports, False)
+    os.set_inheritable(order.reports, False)  # The descriptor of that pipe.
     embedded.is_node = True
     try:
         code = _run(order)
     except ZraftError as error:
+        # The report names the nearest base class that the module of `ZraftError` defines.
         public_class = next(each for each in type(error).__mro__ if each.__module__ == ZraftError.__module__)
         _report(order, Report(public_class.__name__, str(error)))
         code = error.exit_code
@@ -58,6 +63,7 @@ def _as_in_parent(order: Order) -> dict[str, str]:
     for name, place in order.modules.items():
         if name != MAIN:
             import_path.pin(_spec(name, place))
+    # `MAIN` is "__main__". A class in the parent's main file needs another module name here, where that name is taken.
     if MAIN not in order.modules:
         return machines
     main = order.main_module or _pin_main_file(Path(str(order.modules[MAIN])))
@@ -79,6 +85,7 @@ def _spec(name: str, place: str | list[str]) -> ModuleSpec:
         namespace = ModuleSpec(name, None)
         namespace.submodule_search_locations = place
         return namespace
+    # Python finds no loader for a file with an unusual suffix, so such a file is loaded as source.
     spec = spec_from_file_location(name, place) or spec_from_file_location(
         name, place, loader=SourceFileLoader(name, place)
     )

@@ -172,6 +172,7 @@ def _watch(client: Client, title: str, every_s: float, *, as_json: bool) -> None
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, signal.default_int_handler)
         if as_json or not sys.stdout.isatty():
+            # This never returns, so the screen below is only for a terminal.
             _poll_formation(client, _printer(as_json=as_json), every_s)
         with Screen() as screen:
             _poll_formation(client, _painter(screen, title), every_s)
@@ -277,9 +278,8 @@ def draw_formation(title: str, formation: Formation, columns: int, height: int, 
     table_lines = formation_table(formation, colour=colour)
     rows = min(_ROWS_MAX, height - len(table_lines) - 1)
     map_lines = draw_map(formation, min(columns, _COLUMNS_MAX), rows) if rows >= _ROWS_MIN else []
-    return [fit(title, columns), *map_lines, *(line if colour else fit(line, columns) for line in table_lines)][
-        : max(1, height)
-    ]
+    lines = [fit(title, columns), *map_lines, *(line if colour else fit(line, columns) for line in table_lines)]
+    return lines[: max(1, height)]
 
 
 def draw_map(formation: Formation, columns: int, rows: int) -> list[str]:
@@ -312,12 +312,14 @@ class _Canvas:
 
     def put(self, where: Point, mark: str, name: str = "") -> None:
         """Draw a mark and a name next to it; do nothing outside the canvas."""
+        # The position as a fraction of the canvas, from its upper left corner.
         across = (where[0] - self._left) / _SIDE
         down = (self._top - where[1]) / _SIDE
         if not (0 <= across <= 1 and 0 <= down <= 1):
             return
         line = self._cells[round(down * (len(self._cells) - 1))]
         column = round(across * (len(line) - 1))
+        # The name stands to the right of the mark, or to its left if there is no room.
         begin = column + 2 if column + 2 + len(name) <= len(line) else column - 1 - len(name)
         for at, character in enumerate(name, begin):
             if 0 <= at < len(line):

@@ -55,23 +55,27 @@ def events(
     for each in kinds:
         if each not in RECORDED:
             raise ConfigError(f"--kind: events of kind {each!r} are not recorded; choose from {_KINDS}")
+    # Find the members if DNS names them. With --follow, wait for that; None means that a signal has ended the wait.
     if (located := awaited(config) if follows else refreshed(config)) is None:
         return
     config = located
+    # Choose the nodes. Current members are asked. Removed ones are known only from their event files on this host.
     records = LocalRecords(config)
     wanted = resolve_roles(config, node or [])
     removed = records.former(wanted)
-    others = [name for name in wanted if name not in removed]
-    present = chosen(config, others) if others or not wanted else []
-    endpoints = {name: config.node(name).client for name in present}
+    wanted_members = [name for name in wanted if name not in removed]
+    asked = chosen(config, wanted_members) if wanted_members or not wanted else []
+    endpoints = {name: config.node(name).client for name in asked}
     begin_ms = since_ms(since)
     past = read_past(
         config.cluster_id, endpoints, kinds=kinds, since_ms=begin_ms, timeout_s=timeout, keyring=keyring_of(config)
     )
-    past = completed(past, records, [*present, *removed], kinds, begin_ms)
+    # Add the events in this host's files: those of the supervisor, and of nodes that are removed or have not answered.
+    past = completed(past, records, [*asked, *removed], kinds, begin_ms)
     unreachable_error = Unavailable(
         f"none of {', '.join(endpoints)} answers ({config.source}); start the cluster with zraft cluster up"
     )
+    # If no node answers, the command prints what the files have, and then fails. With --follow, it waits instead.
     are_all_unreachable = len(past.unanswered) == len(endpoints) > 0 and not follows
     if are_all_unreachable and not past.streams:
         raise unreachable_error
@@ -95,4 +99,5 @@ def events(
     if are_all_unreachable:
         raise unreachable_error
     if follows:
+        # Go on from where each reading has stopped. A node that joins later is read too, unless --node was given.
         follow(config, past.readings, show, lambda name: [] if wanted else readings(name, kinds, begin_ms))

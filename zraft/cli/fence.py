@@ -41,7 +41,8 @@ def fence(
         raise ConfigError("NAME: is empty; name what the token is for")
     number = _number(token)
     with Client(client_config(config_file), timeout_s=timeout) as client:
-        show_token(client, name, number)
+        show_token(client, name, number)  # Records the token, or raises if a higher one is recorded.
+    # This process is replaced by the command, so `become` returns only if that fails.
     code, reason = become(command, inherited_environment())
     print(f"zraft: {command[0]}: cannot be run: {reason}; correct the command", file=sys.stderr)
     raise typer.Exit(code)

@@ -61,9 +61,11 @@ class FlockCommand(Command):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Put ``--`` before CMD, unless the line has only options of zraft's own: these may also follow CMD."""
-        options = [word for word in takewhile("--".__ne__, args) if word.startswith("-") and word != "-"]
+        before_dashes = takewhile("--".__ne__, args)
+        options = [word for word in before_dashes if word.startswith("-") and word != "-"]
         if any(word.partition("=")[0] not in _OWN_OPTIONS for word in options):
-            at = self._next_argument(ctx, args, self._next_argument(ctx, args, 0) + 1)
+            name_at = self._next_argument(ctx, args, 0)
+            at = self._next_argument(ctx, args, name_at + 1)  # CMD is the argument after NAME.
             if at < len(args) and "--" not in args[:at]:
                 args = [*args[:at], "--", *args[at:]]
         return super().parse_args(ctx, args)
@@ -75,7 +77,8 @@ class FlockCommand(Command):
         options = [each for each in self.params if each.param_type_name == "option"]
         parser = Command(self.name, params=options).make_parser(ctx)
         parser.allow_interspersed_args = False
-        return len(words) - len(parser.parse_args(words[start:])[1])
+        left_over = parser.parse_args(words[start:])[1]  # The parser stops at the first argument.
+        return len(words) - len(left_over)
 
 
 def command_of(name: str, words: list[str] | None, script: str | None) -> list[str]:

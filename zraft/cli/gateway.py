@@ -72,6 +72,7 @@ def gateway(
     It needs the packages of the extra gateway. On a loopback address it trusts all users of the host; elsewhere it
     wants TLS, and client certificates or users with passwords.
     """
+    # The hidden options are for a supervisor that starts a gateway: its pid, and a socket at which it listens already.
     if supervised is not None:
         die_with_parent(supervised)
     address = None if listen is None else place_of(listen)
@@ -100,6 +101,7 @@ def gateway(
         variables=from_environment,
     )
     access.check_protection(settings)  # Before any waiting.
+    # With --wait, the port opens before the cluster is found, so that clients learn what the gateway waits for.
     listener = server.listen(settings) if wait else None
     config = awaited(_own_config(config_file)) if listener is None else _awaited_at(listener, settings, config_file)
     if config is None:
@@ -136,6 +138,7 @@ def _awaited_at(listener: socket.socket, settings: "Settings", config_file: Path
             room.reason = reason
             say_waiting(reason)
 
+        # Only a regular file that the user has named can be waited for, and read again. The loop ends at a signal.
         while config_file is None or named_files.is_special(config_file) or awaited_file(config_file, say):
             try:
                 return awaited(client_config(config_file), say)
@@ -151,8 +154,8 @@ def _awaited_at(listener: socket.socket, settings: "Settings", config_file: Path
 
 def _unknown_url(config: Config, node: str | None, url: str | None) -> str:
     """Return a note if other nodes and clients do not learn the URL of this gateway; empty if they do."""
-    known = [each.http for each in config.nodes if each.id == node]
-    if url is None or config.discovery.dns is not None or not known or known == [url]:
+    listed_urls = [each.http for each in config.nodes if each.id == node]
+    if url is None or config.discovery.dns is not None or not listed_urls or listed_urls == [url]:
         return ""
     return f"others do not learn {url}: make it the http endpoint of {node} in {config.path}"
 

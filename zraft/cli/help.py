@@ -21,6 +21,7 @@ _PAGES = files("zraft") / "docs"
 _CONFIGURATION = "configuration"
 """The topic whose page is the documented configuration file."""
 _ENTRY = re.compile(r"^\* \[([\w-]+)\]\((.+?)\): (.+)$", re.MULTILINE)
+"""A line of the index: ``* [topic](path): summary``."""
 _RENAMED = {"machines": "hosts", "versions": "changelog"}
 """Former topics, and their pages today."""
 _PAGE_OF_COMMAND = {"hooks": "role-hooks", "job": "leader-scripts"}

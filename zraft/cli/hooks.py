@@ -1,4 +1,8 @@
-"""``zraft hooks``: shows configured hook programs and their past runs, restarts the job, and pauses hooks."""
+"""``zraft hooks``: shows configured hook programs and their past runs, restarts the job, and pauses hooks.
+
+A hook's *event* says when it runs: ``leader``, ``follower``, ``stop``, ``power_off`` and so on. `Config` has the hooks
+as the user has written them. `HookSettings` has them as one node would run them, with a `Program` for each event.
+"""
 
 import json
 import os
@@ -91,16 +95,19 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     Exit code 2: the configuration has mistakes, and each is printed on its own line.
     """
     written = config_to_check(config_file)
-    found = with_bundled(written)
+    found = with_bundled(written)  # As a node does: zraft's own sample hooks replace copies of them that cannot run.
     mistakes, warnings = check_hooks(found)
-    warnings += [] if mistakes else check_commands(found)[1]
-    warnings += [] if family.can_find_descendants() else [_ONLY_GROUPS]
+    if not mistakes:
+        _, command_warnings = check_commands(found)
+        warnings += command_warnings
+    if not family.can_find_descendants():
+        warnings.append(_ONLY_GROUPS)
     if mistakes:
         settings = None
     else:
         any_node = found.nodes[0].id if found.nodes else "n1"
         settings = hook_settings(found, any_node, {})
-    warnings += [] if settings is None else _of_running_nodes(written, settings, as_json=as_json)
+        warnings += _of_running_nodes(written, settings, as_json=as_json)
     if as_json:
         checked = (
             {} if settings is None else {"programs": _as_keys(found, settings), "handover": _handover(found, settings)}
@@ -116,7 +123,11 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
 
 
 def _of_running_nodes(config: Config, settings: HookSettings, *, as_json: bool) -> list[str]:
-    """Return how this host's nodes differ from the file, and how long the next leader waits for a follower hook."""
+    """Return how this host's nodes differ from the file, and how long the next leader waits for a follower hook.
+
+    Running nodes report that wait as advice. If none reports its settings, the wait is computed from `settings`.
+    """
+    # JSON keeps the texts of the nodes unchanged, while the screen has them in the manual's words.
     worded: Callable[[str], str] = str if as_json else for_display
     answers = drift.running(config)
     differing = drift.by_text(drift.file_warnings(config, answers, shown="hooks"))
@@ -146,7 +157,8 @@ def _program_keys(config: Config, event: str, program: Program) -> dict[str, Any
     configured = config.hooks.program(event)
     assert configured is not None, f"a program for {event} that is not configured"
     event_keys = {"mode": program.mode.value, "on_success": configured.on_success} if event == "leader" else {}
-    event_keys |= {"on_failure": on_failure} if (on_failure := config.hooks.on_failure_of(event)) else {}
+    if on_failure := config.hooks.on_failure_of(event):
+        event_keys["on_failure"] = on_failure
     return {
         "run": list(program.argv),
         "command": _command_line(event, program),
@@ -224,10 +236,12 @@ def run(
         )
     if (program := settings.programs[event]).inherits_env:
         print_note("the hook also inherits the environment of its node, which is not shown")
+        # Show only the variables that zraft sets. PATH is one of them only if the hook or the saved job has its own.
         has_own_path = "PATH" in program.env or JobRecord.of(found).path is not None
         own = {name: text for name, text in program.path_env.items() if name != "PATH" or has_own_path}
         programs = {event: msgspec.structs.replace(program, path_env=own)}
         settings = msgspec.structs.replace(settings, base_env={}, programs=programs)
+    # The order is what a node would hand to the process that runs the hook. 1 is the number of the run.
     order = run_order(settings, event, 1, _example(event, runs_on, leader), is_shown=True)
     if event == "power_off":
         print_note(_BY_HAND)
@@ -299,6 +313,7 @@ def history(
     """
     found = find_config(config_file)
     with Client(found, timeout_s=timeout) as client:
+        # For nodes that do not answer, the event files on this host are read.
         client.history.records = LocalRecords(found)
         names = None if node is None else [resolve_role(found, node)]
         runs = hook_runs(client.history.events(names, kinds=["hook"], note=print_note))
@@ -306,11 +321,12 @@ def history(
         print(json.dumps([_run_keys(each) for each in runs]))
     else:
         print_history(_COLUMNS, _lines(runs))
-    if client.history.silence is not None:
+    if client.history.silence is not None:  # No node has answered, so the list came from those files alone.
         raise client.history.silence
 
 
 def _run_keys(run: HookRun) -> dict[str, Any]:
+    """Return a run for JSON. The keys on a planned stop or a power-off are there only if they apply."""
     times = {name: None if (ms := getattr(run, name)) is None else iso(ms) for name in ("started", "ended")}
     keys = {**msgspec.structs.asdict(run), **times}
     if not (run.planned_stop or run.cut_short):
@@ -322,6 +338,7 @@ def _run_keys(run: HookRun) -> dict[str, Any]:
 
 
 def _lines(runs: Iterable[HookRun]) -> list[Line]:
+    """Return the rows of the history. Why a hook ran can depend on the last leader or follower hook of its node."""
     lines = []
     last_role_hooks: dict[str, HookRun] = {}
     for run in runs:
@@ -341,7 +358,7 @@ def _line(run: HookRun, previous: HookRun | None) -> Line:
 
 def _reason_text(run: HookRun, previous: HookRun | None) -> str:
     """Return the column REASON: why a hook ran, or why it was stopped or skipped."""
-    if run.target:
+    if run.target:  # The node that a power-off hook was to turn off.
         return PowerOff.of(run).text
     end = end_text(run)
     if run.started is None:
@@ -386,12 +403,14 @@ def resume(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
 def _set_paused(paused: bool, config_file: ConfigFile, timeout: float, as_json: bool) -> None:
     config = client_config(config_file)
     note_which(config, config_file)
-    not_reread = [] if paused else reread_everywhere(config, timeout)
+    # Before a resume, all nodes read their env_file again. This has a note on each node that has not.
+    reread_notes = [] if paused else reread_everywhere(config, timeout)
     may_lose_stop_grace = not paused and config.hooks.stop_grace_ms is not None
     statuses = ask_all(config)[1] if may_lose_stop_grace else {}
     with Client(config, timeout_s=timeout) as client:
-        (client.pause_hooks if paused else client.resume_hooks)()
-    for line in (*not_reread, *filter(None, map(resume_note, statuses.values()))):
+        set_state = client.pause_hooks if paused else client.resume_hooks
+        set_state()
+    for line in (*reread_notes, *filter(None, map(resume_note, statuses.values()))):
         print_note(line)
     text = _PAUSED if paused else "hooks are active"
     print(json.dumps({"paused": paused}) if as_json else text)

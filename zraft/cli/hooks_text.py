@@ -1,4 +1,7 @@
-"""The screen of ``zraft hooks check`` for a configuration without mistakes."""
+"""The screen of ``zraft hooks check`` for a configuration without mistakes.
+
+Each hook appears in two forms: a `Hook` as the user has written it, and a `Program` as a node would run it.
+"""
 
 from collections.abc import Iterator
 
@@ -17,6 +20,7 @@ from zraft.job.state.command_words import command_text
 from zraft.system.process_tree import SignalTo
 
 _PAIR = ("leader", "follower")
+"""The events of the two hooks that start and stop a service."""
 _MODES = {Mode.ANY: "may exit or keep running", Mode.ONESHOT: "oneshot", Mode.SERVICE: "must keep running"}
 _FAILURES = {
     OnFailure.STEP_DOWN: "a failure causes a failover",
@@ -130,6 +134,8 @@ def _wait_lines(config: Config, settings: HookSettings) -> Iterator[str]:
         yield "While the power-off hook fails, the job does not start (--on-power-off-failure block)."
         return
     termination_ms = settings.grace_ms + settings.kill_margin_ms
+    # `cleaner` is the event of the hook that stops a oneshot service, for which the next leader must allow time. Each
+    # share of the wait is a duration and its description.
     if settings.cleaner is None:
         shares = [(termination_ms, "grace period, with a margin (--grace)")]
     else:
@@ -142,7 +148,7 @@ def _wait_lines(config: Config, settings: HookSettings) -> Iterator[str]:
     total_ms = waits_ms(settings)
     shares.append((total_ms - sum(ms for ms, _ in shares), "detection and clock drift"))
     case = "the leader's host is lost" if with_power_off_ms is None else "the power-off hook fails"
-    yield f"If {case}, the next leader waits {_seconds(round(total_ms, -2))}:"
+    yield f"If {case}, the next leader waits {_seconds(round(total_ms, -2))}:"  # Rounded to tenths of a second.
     amounts = [_seconds(round(ms, -2)) for ms, _ in shares]
     width = max(map(len, amounts))
     for amount, (_, what) in zip(amounts, shares, strict=True):

@@ -56,6 +56,7 @@ def init(
     check_system()
     check_file_limit()
     edit = flags.edit(job_of(context), directory or run_directory())
+    # `Machine` describes this host and its node. It is unrelated to `machines`, the user's state machines.
     machine = Machine.of(
         directory or run_directory(),
         node,
@@ -67,12 +68,15 @@ def init(
         floating_ips=floating_ip or (),
     )
     if not machine.directory.file.exists():
+        # Refuse a floating IP that is in use. With --no-start, only print a note.
         machine.check_free((), print_note if no_start else None)
     settings, token = first_node.create(machine._replace(warn=print_note), name)
     options.note_scripts(settings, edit)
     where = options.where(settings, directory)
     try:
-        state = options.not_started(settings, directory) if no_start else machine.start(timeout, process_start_ms())
+        start_line = (
+            options.not_started(settings, directory) if no_start else machine.start(timeout, process_start_ms())
+        )
     except ZraftError as error:
         fix = (
             f"the files are written, so continue with: zraft cluster up --detach{where}, then zraft token create{where}"
@@ -85,6 +89,6 @@ def init(
         return
     options.note_unsaved(settings)
     join_flags = "".join(f" --floating-ip {each}" for each in machine.floating_ips) + as_words(machine.edit)
-    output = [] if no_start else hook_notes.output_lines(settings, where.strip())
+    output_lines = [] if no_start else hook_notes.output_lines(settings, where.strip())
     created = f"created the cluster {name} in {machine.directory.path}"
-    print(created, state, *options.start_lines(settings), *output, invitation(token, join_flags), sep="\n")
+    print(created, start_line, *options.start_lines(settings), *output_lines, invitation(token, join_flags), sep="\n")

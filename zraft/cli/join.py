@@ -74,6 +74,7 @@ def join(
     else:
         job = job_of(context)
     edit = flags.edit(job, directory or run_directory())
+    # `Machine` describes this host and its node. It is unrelated to `machines`, the user's state machines.
     machine = Machine.of(
         directory or run_directory(),
         node,
@@ -84,6 +85,7 @@ def join(
         priority=priority,
         floating_ips=floating_ip or (),
     )
+    # Get the secret from the leader, and write this node's files.
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
     options.note_scripts(settings, edit)
     members = None if no_start else _start_and_await_vote(machine, settings, timeout)
@@ -103,7 +105,7 @@ def join(
             "may_fail": resize.may_fail(members),
         }
         if not keys["may_fail"]:
-            print_note(lines[-1])
+            print_note(lines[-1])  # The line on how many failures the cluster tolerates.
     print(json.dumps(keys, indent=2))
 
 
@@ -135,6 +137,7 @@ def _from_input() -> str:
         return stream.read(_TEXT_BYTES_MAX).decode(errors="ignore")
     print("token: ", end="", file=sys.stderr, flush=True)
     text = ""
+    # The digit 0 marks the end of a token.
     while not text.endswith("0") and (line := stream.readline().decode(errors="ignore").strip()):
         text += line
     return text

@@ -67,13 +67,13 @@ def create(
         raise ConfigError("--prefix is empty, which would allow the whole store; leave it out if that is meant")
     path = output or Path(f"{name}.yaml")
     file_name = one_line(named_files.output_name(path))
-    report = named_files.report_stream(path)
+    report_stream = named_files.report_stream(path)
     config = client_config(config_file)
-    start = os.fsencode(prefix or "")
-    text = None
+    prefix_bytes = os.fsencode(prefix or "")
+    text = None  # The content of the client's file, if it goes to a stream and so cannot be read back.
     if not named_files.is_stream(path):
         key, is_new = create_key_file(
-            config, path, name, role.value, prefix=start, keep=keep, replace=replace, timeout_s=timeout
+            config, path, name, role.value, prefix=prefix_bytes, keep=keep, replace=replace, timeout_s=timeout
         )
         if is_new and (warning := exposure(path)):
             print_note(warning)
@@ -84,7 +84,8 @@ def create(
             f"--keep: {file_name} is no file that could have a key already; name one, or leave --keep out"
         )
     else:
-        (key, text), is_new = send_key_file(config, path, name, role.value, prefix=start, timeout_s=timeout), True
+        key, text = send_key_file(config, path, name, role.value, prefix=prefix_bytes, timeout_s=timeout)
+        is_new = True
     if key.prefix and role in (Role.MONITOR, Role.ADMIN):
         allowed = "only the status" if role is Role.MONITOR else "no more than the role write"
         print(f"zraft: note: with a prefix, the role {role.value} allows {allowed}", file=sys.stderr)
@@ -92,15 +93,16 @@ def create(
         advice = f"when more nodes have joined, repeat this command with --keep{' on its file' if text else ''}"
         print(f"zraft: note: {file_name} names only the node {listed[0].id}; {advice}", file=sys.stderr)
     if as_json:
-        print(json.dumps(_object(key) | {"file": str(path)}), file=report)
+        print(json.dumps(_object(key) | {"file": str(path)}), file=report_stream)
     else:
-        print(f"{'created' if is_new else 'kept'} the key {described(key)} in {file_name}", file=report)
+        print(f"{'created' if is_new else 'kept'} the key {described(key)} in {file_name}", file=report_stream)
 
 
 @app.command("list")
 def list_keys(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """List the client keys, with their roles."""
     with _client(config_file, timeout) as client:
+        # Join tokens are stored as keys too; zraft token list shows those.
         keys = [key for key in client.keys.list() if key.role != JOIN]
     if as_json:
         print(json.dumps([_object(key) for key in keys]))

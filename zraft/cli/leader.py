@@ -62,6 +62,7 @@ def leader(
         raise ConfigError("a command needs --watch: zraft leader --watch -- CMD...")
     if watches and transfer_to is not None:
         raise ConfigError("--watch and --transfer exclude each other")
+    # A watch waits for a cluster that DNS does not show yet. None means that a signal has ended that wait.
     config = awaited(client_config(config_file)) if watches else find_config(config_file)
     if config is None:
         return
@@ -71,6 +72,7 @@ def leader(
         note_which(config, config_file)
         transfer_to = resolve_role(config, transfer_to)
         found: Leader | None = transfer(config, transfer_to, timeout, print_note)
+        # Warn if the leadership will not stay there.
         if warning := failback_warning(ask_all(config)[1], transfer_to):
             _warn(warning)
     else:

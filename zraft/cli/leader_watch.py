@@ -26,17 +26,20 @@ def watch(
     ConfigError
         The command does not exist.
     """
-    unanswered = (
+    unanswered_warning = (
         f"no node of {config.cluster.name} answers ({config.source}); watching until one does; see zraft cluster status"
     )
-    warned_at = -math.inf  # When the last answer before the last warning came, so that each outage warns once.
+    # Each outage warns once. It is known by the time of the last answer before it, which is kept here.
+    warned_at = -math.inf
 
     def take(ready: list[Any]) -> None:
         nonlocal warned_at
         new_leader = leadership.take(ready, now_ms())
+        # `heard_at` is the time of the last answer from any node. Warn if there has been an answer since the last
+        # warning, and that answer is at least `UNANSWERED_MS` old.
         if warned_at < leadership.heard_at <= now_ms() - UNANSWERED_MS:
             warned_at = leadership.heard_at
-            warn(unanswered)
+            warn(unanswered_warning)
         if new_leader is not None:
             show(new_leader)
             runner.changed(_occasion(new_leader))

@@ -51,18 +51,23 @@ def leaders(
     """
     begin_ms = since_ms(since)
     with Client(config := find_config(config_file), timeout_s=timeout) as client:
+        # For nodes that do not answer, the event files on this host are read.
         client.history.records = LocalRecords(config)
         periods = client.history.leader_periods(note=print_note)
     rows = [_Row(one, after) for one, after in zip_longest(periods, periods[1:])]
+    # A leadership without an end still lasts, so it is recent enough for any --since.
     recent = [row for row in rows if term in (None, row.period.term) and (row.to_ms or begin_ms) >= begin_ms]
     print_terms(newest(recent, last), term, _as_keys if as_json else None, _COLUMNS, _lines)
-    if client.history.silence is not None:
+    if client.history.silence is not None:  # No node has answered, so the list came from those files alone.
         raise client.history.silence
-    ask_all(config)  # Notes a split brain whose sides do not reach each other.
+    ask_all(config)  # Asking all nodes reveals a split brain, two leaders unknown to each other; `main` then warns.
 
 
 class _Row(NamedTuple):
-    """A leader, and the next one."""
+    """A leader, and the next one.
+
+    A period's `confirmed` is the replicated log's record of it; None if the log could not be read.
+    """
 
     period: LeaderPeriod
     following: LeaderPeriod | None
@@ -82,15 +87,15 @@ class _Row(NamedTuple):
 
 def _as_keys(row: _Row) -> dict[str, Any]:
     period = row.period
-    log = row.period.confirmed
+    logged = row.period.confirmed
     return {
         "term": period.term,
         "node": period.node,
         "from": iso(period.from_ms),
         "to": None if row.to_ms is None else iso(row.to_ms),
-        "ended": None if log is None else log.ended,
-        "from_time_ms": None if log is None else log.from_time_ms,
-        "to_time_ms": None if log is None else log.to_time_ms,
+        "ended": None if logged is None else logged.ended,
+        "from_time_ms": None if logged is None else logged.from_time_ms,
+        "to_time_ms": None if logged is None else logged.to_time_ms,
         "why": period.why or None,
     }
 
@@ -99,11 +104,11 @@ def _lines(row: _Row) -> list[Line]:
     """Return the line of a leader, and one for the time without a leader after it."""
     period = row.period
     to_ms = row.to_ms
-    begin = (str(period.term), period.node, iso(period.from_ms))
+    first_cells = (str(period.term), period.node, iso(period.from_ms))
     if to_ms is None:
-        return [Line((*begin, "-", "-", "-"), "leader")]
+        return [Line((*first_cells, "-", "-", "-"), "leader")]
     why = f"job not yet set on {period.node}" if period.why == NO_JOB else for_display(period.why)
-    lines = [Line((*begin, iso(to_ms), why or "-", _succession(row)))]
+    lines = [Line((*first_cells, iso(to_ms), why or "-", _succession(row)))]
     if row.next_ms != to_ms:
         lasted_ms = (row.next_ms or time.time_ns() // 1_000_000) - to_ms
         until = "-" if row.next_ms is None else iso(row.next_ms)
@@ -115,12 +120,12 @@ def _lines(row: _Row) -> list[Line]:
 
 def _succession(row: _Row) -> str:
     """Return how the next leader took over, or that none did at once; a dash if that is unknown."""
-    log = row.period.confirmed
+    logged = row.period.confirmed
     if row.next_ms != row.to_ms:
         return "no successor"
-    if row.following is None or log is None or not log.ended:
+    if row.following is None or logged is None or not logged.ended:
         return "-"
     if row.following.node == row.period.node:
         return "re-elected"
-    kind = "handover" if log.ended == Cause.TRANSFER else "failover"
+    kind = "handover" if logged.ended == Cause.TRANSFER else "failover"
     return f"{kind} to {row.following.node}"

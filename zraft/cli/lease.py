@@ -74,7 +74,7 @@ def keep_alive(
             print(f"{view.left_s} s", flush=True)
             if once:
                 return
-            time.sleep(view.ttl_s / RENEWALS)  # Nothing happens before that.
+            time.sleep(view.ttl_s / RENEWALS)  # `RENEWALS` is the number of renewals per TTL.
             view = _renewed(client, view.number)
     raise _missing(number)
 
@@ -106,7 +106,8 @@ def show(number: Number, *, config_file: ConfigFile = None, timeout: Timeout = 5
     if as_json:
         print(json.dumps(_object(view)))
         return
-    print(f"lease {number}: {view.left_s} of {view.ttl_s} s left, {len(view.keys)} key{'s' * (len(view.keys) != 1)}")
+    noun = "key" if len(view.keys) == 1 else "keys"
+    print(f"lease {number}: {view.left_s} of {view.ttl_s} s left, {len(view.keys)} {noun}")
     for key in view.keys:
         print(printable(key))
 

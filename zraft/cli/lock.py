@@ -56,19 +56,21 @@ def lock(
     if not name:
         raise ConfigError("NAME: is empty; name what the lock is for")
     command = flock.command_of(name, words, script)
+    # -n, -w and --wait each limit the wait for the lock, and the shortest limit counts.
     waits = [each for each in (0.0 if nonblock else None, timeout, wait) if each is not None]
+    # flock's options bring flock's behaviour for a lock that is not free: its exit code, and no message.
     if conflict_code is None and (nonblock or timeout is not None):
         conflict_code = flock.CONFLICT
     with (
         guarded(command, client_config(config_file), ttl, grace) as guard,
-        released(guard.client.lock(name, ttl)) as held,
+        released(guard.client.lock(name, ttl)) as named_lock,
     ):
         began = time.monotonic()
-        if not guard.wait(name, held, min(waits, default=None)):
+        if not guard.wait(name, named_lock, min(waits, default=None)):
             if conflict_code is None or verbose:
-                say_not_free(held)
+                say_not_free(named_lock)
             raise typer.Exit(LOST if conflict_code is None else conflict_code)
         if verbose:
             say(f"getting the lock took {time.monotonic() - began:.3f} s")
-        code = guard.run(held, "spare" if spares_children else "end")
+        code = guard.run(named_lock, "spare" if spares_children else "end")
     raise typer.Exit(code)

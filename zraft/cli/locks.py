@@ -1,4 +1,8 @@
-"""``zraft locks``: who holds each lock, and who waits for it."""
+"""``zraft locks``: who holds each lock, and who waits for it.
+
+Each lock has a queue of *contenders*, with one key each. The first holds the lock, and each other one waits `behind`
+the key before it. Singletons, semaphores and onces are built on locks, and their contenders have a `kind`.
+"""
 
 import json
 import os
@@ -65,9 +69,10 @@ def _object(each: Contender) -> dict[str, Any]:
 def _line(each: Contender, has_kinds: bool) -> Line:
     shown = _object(each)
     cells = [text_or_dash(shown[field]) for field in ("name", "state", "host", "pid", "token", "lease")]
+    # `since_ms` is missing for a plain lock; the cell then has a dash.
     since = each.since_ms and time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(each.since_ms // 1_000))
-    more = (each.role or "-", since or "-") if has_kinds else ()
-    return Line((*cells, duration(each.left_s), *more, printable(each.value)))
+    kind_cells = (each.role or "-", since or "-") if has_kinds else ()
+    return Line((*cells, duration(each.left_s), *kind_cells, printable(each.value)))
 
 
 def _obstacles(found: list[Contender]) -> list[str]:

@@ -70,15 +70,18 @@ def show(
         raise ConfigError(f"--from {first} --to {last}: the first entry comes after the last")
     source = _open_source(target, config_file, timeout)
     log = source.log
-    bounds = (max(first or log.first, log.first), min(last or log.last, log.last))
-    if source.damage and bounds[0] > bounds[1]:
+    # The part of the requested range that the log has.
+    first_shown = max(first or log.first, log.first)
+    last_shown = min(last or log.last, log.last)
+    is_empty = first_shown > last_shown
+    if source.damage and is_empty:
         raise _incomplete(source)
-    if (first or last) and bounds[0] > bounds[1]:
+    if (first or last) and is_empty:
         have = f"its log has {log.first} to {log.last}" if log.last >= log.first else "its log is empty"
         raise NotFound(f"{log.name}: no entry from {first or log.first} to {last or 'the last'}; {have}")
     if (first or 1) < log.first:
         print(f"zraft: note: entries before {log.first} are in a snapshot, and no longer in the log", file=sys.stderr)
-    entries = source.entries(*bounds)
+    entries = source.entries(first_shown, last_shown)
     if as_json:
         _print_json(entries, log.knows_applied)
     else:
@@ -154,7 +157,7 @@ def _incomplete(source: _Source) -> StorageError:
 
 
 def _node_source(config: Config, node: str, timeout_s: float) -> _Source:
-    status = _ask(config, node, timeout_s, 0, 0)
+    status = _ask(config, node, timeout_s, 0, 0)  # Without entries.
     log = Log(node, status.first_index, status.last_index, True)
     return _Source(log, partial(_fetch_entries, config, node, timeout_s))
 
@@ -167,8 +170,8 @@ def _fetch_entries(config: Config, node: str, timeout_s: float, first: int, last
 def _fetch_range(config: Config, node: str, timeout_s: float, first: int, last: int) -> list[EntryView]:
     """Return the entries from `first` to `last`.
 
-    A node may return fewer entries than requested, so this may take several requests. Entries that the node has
-    compacted in the meantime are missing.
+    A node returns the newest entries first, and perhaps fewer than requested. So this works backwards, in several
+    requests if necessary. Entries that the node has compacted in the meantime are missing.
     """
     found: list[EntryView] = []
     while first <= last:
@@ -202,7 +205,7 @@ def _describers_here(directory: Path) -> Mapping[str, Callable[[bytes], str]]:
     here = config_here()
     if here is not None and Path(here.storage.directory).resolve() == directory.resolve().parent:
         try:
-            return mount(here)[1]
+            return mount(here)[1]  # `mount` loads the state machines, and returns them and their describers.
         except ConfigError as error:
             say(f"note: your own commands are not shown as text: {error}")
     return DESCRIBERS
@@ -215,6 +218,7 @@ def _directory_source(directory: Path, config_file: Path | None) -> _Source:
 
     def entries(first: int, last: int) -> Iterator[EntryView]:
         for entry in found.entries[first - found.first_index : last - found.first_index + 1]:
+            # False: a directory does not tell which entries are committed.
             yield view(entry, False, describers)
 
     return _Source(Log(str(directory), found.first_index, found.next_index - 1, False), entries, damage)
@@ -276,13 +280,13 @@ def verify_directory(directory: Path) -> Findings:
         f"zraft: note: {directory} is in use (pid {process}): an incomplete write at the end may still be in progress",
         file=sys.stderr,
     )
-    lasting = found.damage
+    lasting_damage = found.damage
     for _ in range(_READINGS_MAX - 1):
-        if not lasting:
+        if not lasting_damage:
             break
         found = verify_storage(fs)
-        lasting = [problem for problem in lasting if problem in found.damage]
-    found.damage = lasting
+        lasting_damage = [problem for problem in lasting_damage if problem in found.damage]
+    found.damage = lasting_damage
     return found
 
 
@@ -292,6 +296,7 @@ def lock_holder(directory: Path) -> int | None:
         inode = os.stat(directory / LOCK_NAME).st_ino
         pid = int((directory / LOCK_NAME).read_text())
         holds = procfs.holds_lock(pid, inode)
+        # `holds` is None if the system cannot tell. It is then enough that the process exists.
         return pid if holds or (holds is None and pid > 0 and family.exists(pid)) else None
     except (OSError, ValueError, OverflowError):
         return None
@@ -379,8 +384,8 @@ def findings_as_text(found: Findings) -> Iterator[str]:
         yield f"acknowledged at least up to {_id_text(acknowledged.last)}, in term {acknowledged.hard_state.term}"
     for segment in found.segments:
         begins = "" if segment.first_index is None else f", from entry {segment.first_index}"
-        holds = f": {segment.turns} writes, {segment.entries} entries{begins}" if segment.state == "in use" else ""
-        yield f"  {segment.file}  {segment.state}{holds}"
+        content = f": {segment.turns} writes, {segment.entries} entries{begins}" if segment.state == "in use" else ""
+        yield f"  {segment.file}  {segment.state}{content}"
     for each in found.snapshots:
         what = "unreadable" if each.last is None else f"state up to entry {_id_text(each.last)}"
         yield f"  {each.file}  {what}, {each.size:,} bytes{', intact' if each.intact else ''}"

@@ -1,4 +1,8 @@
-"""``zraft machine``: the replicated classes of a cluster, from the shell."""
+"""``zraft machine``: the replicated classes of a cluster, from the shell.
+
+This process does not load the user's classes. Each machine has a *shell interface*: queries with which a node lists the
+methods, encodes a call from JSON, and decodes the answer to JSON.
+"""
 
 import json
 from typing import Annotated, Any
@@ -27,17 +31,19 @@ def list_machines(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_
         status = max(filter(None, client.status().values()), key=lambda each: each.last_applied, default=None)
         if status is None:
             raise unanswered(config)
+        # The version in force is that which the cluster has enabled. A machine without one cannot be asked.
         versions = {name: each.in_force for name, each in status.machines.items()}
-        methods = {
-            name: version and _ask(client, name, ListMethods(), list[Signature] | None) or []
-            for name, version in versions.items()
-        }
+        methods: dict[str, list[Signature]] = {}
+        for name, version in versions.items():
+            signatures = _ask(client, name, ListMethods(), list[Signature] | None) if version else None
+            methods[name] = signatures or []
     if as_json:
         found = [{"name": name, "version": versions[name], "methods": each} for name, each in methods.items()]
         print(json.dumps(msgspec.to_builtins(found)))
         return
     for name, version in versions.items():
-        print(f"{name}  {f'version {version}' if version else 'not enabled; see zraft status'}")
+        state = f"version {version}" if version else "not enabled; see zraft status"
+        print(f"{name}  {state}")
         for each in methods[name]:
             print(f"  {each.kind:<7}  {one_line(each.name + each.signature)}")
 

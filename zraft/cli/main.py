@@ -19,7 +19,9 @@ from zraft.named_files import WholeOutput
 __all__ = ["run"]
 
 _INTERRUPTED = 130
+"""The exit code after Ctrl-C: 128 plus the number of SIGINT, as in a shell."""
 _BROKEN_PIPE = 141
+"""The exit code if the reader of the output has closed it: 128 plus the number of SIGPIPE."""
 _NEW_OBJECTS_MAX = 100_000
 """How many new objects start a garbage collection. Importing a command creates fewer, and none is garbage."""
 _UNWRITABLE = 5
@@ -79,7 +81,8 @@ def _run_reporting_errors(arguments: list[str], output: WholeOutput) -> int:
         if error is output.failure:
             return _UNWRITABLE
         stdout_is_full = error.errno == errno.ENOSPC and error.filename is None
-        return _output_failed(error) if isinstance(error, BrokenPipeError) or stdout_is_full else _unexpected(error)
+        is_of_output = isinstance(error, BrokenPipeError) or stdout_is_full
+        return _output_failed(error) if is_of_output else _unexpected(error)
     except Exception as error:  # noqa: BLE001 - the outermost frame
         return _unexpected(error)
 
@@ -90,6 +93,7 @@ def _run_command(arguments: list[str]) -> int:
     from zraft.cli.common import requirements  # noqa: PLC0415
 
     requirements.check_python()
+    # A plain `zraft node run` takes a shortcut, so that the node starts without importing typer.
     if (options := node_line.options_of(arguments)) is not None:
         from zraft.cli import node_process  # noqa: PLC0415
 

@@ -77,13 +77,14 @@ def list_members(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json
         known = unconfirmed
         print_note("not confirmed: there is no leader; this is what the other nodes know")
     else:
-        ask_all(config)  # Notes a split brain whose sides do not reach each other.
+        ask_all(config)  # Asking all nodes reveals a split brain, two leaders unknown to each other; `main` then warns.
     show(known, as_json=as_json)
 
 
 def _members_without_leader(answers: Mapping[NodeId, Status | None]) -> Members | None:
     """Return the members that the most advanced node knows; None if no node answers."""
     known = {name: answer for name, answer in answers.items() if answer is not None}
+    # `newest` returns a list with the members that the most advanced node reports, or an empty list.
     members = next(iter(newest(known.values())), None)
     if members is None:
         return None
@@ -105,7 +106,7 @@ def _members_without_leader(answers: Mapping[NodeId, Status | None]) -> Members 
         for name, endpoints in members.items()
     ]
     term = max(answer.term for answer in known.values())
-    return Members("", term, last_index, False, tuple(listed))
+    return Members("", term, last_index, False, tuple(listed))  # No leader, and no change in progress.
 
 
 @app.command()
@@ -159,6 +160,7 @@ def undrain(node: Name, config_file: ConfigFile = None, timeout: Timeout = 5.0, 
     name = resolve_role(config, node)
     members = set_drained(config, name, timeout, is_drained=False)
     show(members, as_json=as_json)
+    # The user has given a role, which may have meant another node than the drained one.
     if name != node and (drained := [each.node for each in members.members if each.drained]):
         print_note(f"{node} was {name}; still drained: {' '.join(drained)}")
 
@@ -251,18 +253,22 @@ def replace(
     old = resolve_role(config, old)
     if new is None and (peer or for_clients or for_monitors):
         raise ConfigError("--peer, --client and --events are addresses of NEW; name it: zraft member replace OLD NEW")
+    # There are three cases. Without NEW, OLD joins again with empty data. If NEW has no addresses and a supervisor runs
+    # here, this command starts NEW. Otherwise the user has started NEW already.
     has_addresses = peer or for_clients or for_monitors or new in [each.id for each in config.nodes]
-    is_to_start = new is not None and not has_addresses and listens(config.supervisor.control)
-    endpoints = None if new is None or is_to_start else endpoints_of(config, new, peer, for_clients, for_monitors)
+    must_start_new = new is not None and not has_addresses and listens(config.supervisor.control)
+    endpoints = None if new is None or must_start_new else endpoints_of(config, new, peer, for_clients, for_monitors)
     with _client(config, timeout) as client:
-        confirm(config, _check_members(client, [old], replaced_by=new), [old], yes=yes, is_later=new is not None)
-        if is_to_start:
+        members = _check_members(client, [old], replaced_by=new)
+        # With NEW, the removal of OLD happens later, when NEW has caught up.
+        confirm(config, members, [old], yes=yes, is_later=new is not None)
+        if must_start_new:
             endpoints = resize.start(config, new, patience_s(config)).endpoints
             print(f"zraft: note: once {new} is a voter, stop {old} with: zraft cluster remove {old}", file=sys.stderr)
         if new is None or endpoints is None:
-            started = resize.start_without_data(config, old, timeout)
-            if started:
-                print(f"zraft: note: {started}", file=sys.stderr)
+            start_note = resize.start_without_data(config, old, timeout)
+            if start_note:
+                print(f"zraft: note: {start_note}", file=sys.stderr)
             known = client.members.renew(old)
         else:
             _check_address(config, new, endpoints)
@@ -346,6 +352,7 @@ def _found_endpoints(config: Config, node: NodeId, given: Sequence[str | None]) 
     if any(given):
         raise ConfigError(f"{node} is found by {config.source}; leave out --peer, --client and --events")
     sightings = filter(None, resolver.resolver_of(config).recent().answers.values())
+    # A sighting is a node's answer at one address of the DNS name. Its cluster id is 0 if it has no cluster yet.
     answering = {each.node for each in sightings if each.cluster_id in (0, config.cluster_id)}
     member_ids = {each.id for each in config.nodes}
     if node not in answering | member_ids:
@@ -370,7 +377,7 @@ def show(known: Members, *, as_json: bool) -> None:
     rows = [_line(each, known) for each in known.members]
     headers: tuple[str, ...] = _HEADERS
     if any(each.host for each in known.members):
-        headers = (*headers[:-1], "HOST", headers[-1])
+        headers = (*headers[:-1], "HOST", headers[-1])  # Before the last column, NOTE.
         rows = [
             Line((*row.cells[:-1], text_or_dash(each.host), row.cells[-1]), row.style)
             for row, each in zip(rows, known.members, strict=True)
@@ -388,7 +395,8 @@ def as_keys(known: Members) -> dict[str, Any]:
         http = each.pop("http")
         if endpoints is not None:
             endpoints = dict(zip(("peer", "client", "events"), endpoints, strict=True))
-            endpoints |= {"http": http} if http else {}
+            if http:
+                endpoints["http"] = http
         each["endpoints"] = endpoints
         if each["host"] is None:
             del each["host"]
@@ -396,19 +404,27 @@ def as_keys(known: Members) -> dict[str, Any]:
 
 
 def _line(member: Member, known: Members) -> Line:
-    notes = [f"replaces {member.replaces}"] if member.replaces else []
-    notes += [f"to promote: zraft member promote {member.node}"] if member.promote == "manual" else []
-    notes += [f"has lost its data: zraft member replace {member.node}"] if member.lost_data else []
-    notes += ["its zraft is too old for this cluster: install that of the others"] if member.too_old else []
+    notes = []
+    if member.replaces:
+        notes.append(f"replaces {member.replaces}")
+    if member.promote == "manual":
+        notes.append(f"to promote: zraft member promote {member.node}")
+    if member.lost_data:
+        notes.append(f"has lost its data: zraft member replace {member.node}")
+    if member.too_old:
+        notes.append("its zraft is too old for this cluster: install that of the others")
+    # Priorities are shown only if they differ.
     if member.priority is not None and len({each.priority for each in known.members} - {None}) > 1:
         notes.append(f"priority {member.priority}")
-    notes += [f"drained: zraft member undrain {member.node}"] if member.drained else []
-    is_known = member.match_index or member.answers or member.lost_data
+    if member.drained:
+        notes.append(f"drained: zraft member undrain {member.node}")
+    # A match index of 0 from a silent member means that the leader does not know its log.
+    is_log_known = member.match_index or member.answers or member.lost_data
     cells = (
         member.node,
         member.role,
         "yes" if member.leader else "no",
-        f"{member.match_index if is_known else '-'}/{known.last_index}",
+        f"{member.match_index if is_log_known else '-'}/{known.last_index}",
         "yes" if member.answers else "no",
         text_or_dash(member.endpoints and member.endpoints.peer),
         "; ".join(notes),

@@ -1,4 +1,9 @@
-"""The work of ``zraft node run``. It does not import typer: see `zraft.cli.node_line`."""
+"""The work of ``zraft node run``. It does not import typer: see `zraft.cli.node_line`.
+
+`run` checks the host, loads the configuration, settles which node this is, and then runs the server. A node is either
+listed in the configuration, or is one of several identical replicas that DNS finds. Such a replica takes its id from
+its data directory. `supervised` is the pid of the supervisor that has started the node, if any.
+"""
 
 import os
 from collections.abc import Iterator
@@ -47,6 +52,7 @@ def run(
             "Missing option '--id', or ZRAFT_DISCOVERY_DNS for identical replicas; see zraft node run --help"
         )
     settings = load_config(config_file, overrides={"log.level": level, "log.json": log_json})
+    # If the user deletes these directories while the node runs, it must not make them again.
     never_recreate(os.path.dirname(settings.path), settings.storage.directory)
     if node is not None or settings.discovery.dns is None:
         node = listed_node(settings, config_file, node)
@@ -57,22 +63,23 @@ def run(
 
     if not had_loguru_variable:
         del os.environ["LOGURU_AUTOINIT"]  # A job that inherited it would lose its own log.
-    directory = None
+    replica_directory = None  # Only for a replica that DNS finds.
     if node is None:
         from zraft.node import identical  # noqa: PLC0415 - most clusters list their nodes
 
-        directory = identical.take_directory(settings)
-        node = directory.identity.node
+        replica_directory = identical.take_directory(settings)
+        node = replica_directory.identity.node
     # A supervisor logs the warnings once for all of its nodes.
     process = server.node_process(settings, node, quiet=quiet, log_file=log_file, warns=supervised is None)
     with _exit_codes_for_supervisor(supervised is not None), process:
         settings = with_usable_sockets(settings, node) if supervised is None else settings
+        # The settings that the node will report in its status.
         report = Report(
             settings.path, settings_of(settings, node), supervised is not None, path_checksum=saved_checksum(settings)
         )
         settings = settings if supervised is None else as_supervised(settings)
-        if directory is not None:
-            code = identical.run(settings, directory, join=join, status_every_s=status_every, report=report)
+        if replica_directory is not None:
+            code = identical.run(settings, replica_directory, join=join, status_every_s=status_every, report=report)
         else:
             listening = config.listening(settings, node)
             code = server.run(

@@ -56,27 +56,28 @@ def once(
     """
     if not name:
         raise ConfigError("NAME: is empty; name what is to be done once")
-    milliseconds(keep, "--keep")
+    milliseconds(keep, "--keep")  # Only to refuse an invalid time under the option's name.
     with guarded(command, client_config(config_file), ttl, grace) as guard:
         work = guard.client.once(os.fsencode(name), keep, ttl_s=ttl)
         if work.is_done():
             return
-        with released(work.lock) as held:
-            has_acquired = guard.wait(name, held, 0.0 if nonblock else wait)
-            # In this order, since a lock holder records its success before it leaves.
-            if (nonblock and not has_acquired and _is_running(guard.client, name)) or work.is_done():
+        with released(work.lock) as lock:
+            has_acquired = guard.wait(name, lock, 0.0 if nonblock else wait)
+            # Check the lock before the record: a holder records its success before it leaves, so one of them shows.
+            runs_elsewhere = nonblock and not has_acquired and _is_running(guard.client, name)
+            if runs_elsewhere or work.is_done():
                 return
             if not has_acquired:
                 if nonblock:
-                    say(f"not run: key {printable(held.behind)} comes first, and no host runs CMD; see zraft locks")
+                    say(f"not run: key {printable(lock.behind)} comes first, and no host runs CMD; see zraft locks")
                 else:
-                    say_not_free(held)
+                    say_not_free(lock)
                 raise typer.Exit(LOST)
-            if code := guard.run(held, "wait"):
+            if code := guard.run(lock, "wait"):  # "wait": also for the command's background processes.
                 raise typer.Exit(code)
-            assert held.holder is not None, "the lock is held"
+            assert lock.holder is not None, "the lock is held"
             try:
-                work.record(held.holder)
+                work.record(lock.holder)
             except LockLost as error:
                 say(str(error))
                 raise typer.Exit(LOST) from error

@@ -1,4 +1,8 @@
-"""``zraft cluster recover``: shows what is left and what is lost, asks for confirmation, and recovers the cluster."""
+"""``zraft cluster recover``: shows what is left and what is lost, asks for confirmation, and recovers the cluster.
+
+A *survivor* is a node's data directory that is left on this host. The `Plan` chooses one of them, from whose log the
+cluster continues as a single node.
+"""
 
 import json
 import os
@@ -106,6 +110,7 @@ def _print_plan(plan: Plan, survivors: list[Survivor]) -> None:
         if each.damage:
             print(f"{mark} {each.node:<6} damaged: {each.damage}")
         else:
+            # A log is "short" if it lacks entries that its node had acknowledged.
             short = f", damaged: {each.loss}, which it had acknowledged, are lost" if each.is_short else ""
             print(
                 f"{mark} {each.node:<6} log up to entry {each.last.index} of term {each.last.term}{short}; newest term"
@@ -131,6 +136,7 @@ def _start_command(config: Config) -> str:
 
     A plain ``cluster up`` might create a new cluster.
     """
+    # The first lock file is that of any configuration. A second one is listed for a run directory.
     _, *run_directory_locks = lock_files(config)
     if any(map(Path.exists, run_directory_locks)):
         is_default = run_directory_locks[0].parent == run_directory().resolve()
@@ -149,15 +155,15 @@ def _print_recovered(config: Config, plan: Plan, done: Recovered) -> None:
     last = done.snapshot.last
     if done.old_file is not None:
         print(f"the old list of nodes is in {done.old_file}")
-    starting = _start_command(config)
-    adding = "zraft cluster add 2"
+    start_command = _start_command(config)
+    how_to_add = "zraft cluster add 2"
     if config.spans_hosts:
-        adding = "zraft token create, and zraft join in new directories"
+        how_to_add = "zraft token create, and zraft join in new directories"
     elif not _was_supervised(config) or not all(is_private(node.peer) for node in config.nodes):
-        adding = "on their hosts, set join: true and zraft node run --join without data; then zraft member add"
+        how_to_add = "on their hosts, set join: true and zraft node run --join without data; then zraft member add"
     print(
         f"{plan.chosen.node} continues after entry {last.index}, in term {last.term + 1}, as the only node in"
-        f" {config.path}. Start it with {starting}, then add nodes: {adding}"
+        f" {config.path}. Start it with {start_command}, then add nodes: {how_to_add}"
     )
 
 

@@ -1,4 +1,9 @@
-"""``zraft secret``: makes the secret of the nodes, and changes it in three steps."""
+"""``zraft secret``: makes the secret of the nodes, and changes it in three steps.
+
+A secret is a key *pair*, shown by the fingerprint of its public key. The secret file has one pair, or two during a
+change. A node uses the first one, and accepts the others too. So ``add`` appends a new pair, ``switch`` puts it first,
+and ``drop`` removes the old one. The file also marks which pair is the new one.
+"""
 
 import os
 from collections.abc import Callable
@@ -112,6 +117,7 @@ def update_clients(
     Their own keys stay. Programs that run read their file again automatically.
     """
     try:
+        # An empty --keys is read as one empty key, which is an error.
         public = [*map(read_key, keys.split() or [""])] if keys is not None else None
     except ValueError as error:
         raise ConfigError(f"--keys: {error}; give what zraft secret add has printed") from None
@@ -185,13 +191,14 @@ def _check_nodes(config_file: Path | None, what: str, is_done: Callable[[list[st
         raise ConfigError(
             *error.mistakes, f"so it is unknown whether all nodes {what}; if they do, use --force"
         ) from error
-    members = {node: each for node, each in answers.items() if each is None or not is_removed(each, answers.values())}
-    known = next(iter(newest(members.values())), members)
-    if silent := [node for node in known if members.get(node) is None]:
+    statuses = {node: each for node, each in answers.items() if each is None or not is_removed(each, answers.values())}
+    # The members as the most advanced node knows them; if no node reports any, all nodes that were asked.
+    member_names = next(iter(newest(statuses.values())), statuses)
+    if silent := [node for node in member_names if statuses.get(node) is None]:
         raise Unavailable(
             f"it is unknown whether {', '.join(silent)} {what}: no answer; start all nodes, or use --force"
         )
-    if behind := [node for node, each in members.items() if each and not (each.secrets and is_done(each.secrets))]:
+    if behind := [node for node, each in statuses.items() if each and not (each.secrets and is_done(each.secrets))]:
         raise ConfigError(f"not all nodes {what} yet; copy the secret file to {', '.join(behind)}, and restart each")
 
 

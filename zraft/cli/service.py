@@ -124,23 +124,26 @@ def unit(
         raise ConfigError(f"--name: must be 1 to 64 of A-Z a-z 0-9 . _ -, and not end with gateway; not {name!r}")
     files = {"--cert": cert, "--key": key, "--client-ca": client_ca, "--users": users}
     options = {flag: _file(flag, path) for flag, path in files.items() if path is not None}
-    options |= {} if advertise is None else {"--advertise": of_gateway.url_of(advertise)}
-    options |= {} if listen is None else {"--listen": listen}
+    if advertise is not None:
+        options["--advertise"] = of_gateway.url_of(advertise)
+    if listen is not None:
+        options["--listen"] = listen
     if not gateway and (options or insecure):
         raise ConfigError(f"{next(iter(options), '--insecure')} is an option of a gateway; add --gateway")
     config = load_config(config_file)
-    own = local_node(config, config_file, node)
+    own_node = local_node(config, config_file, node)
     if gateway:
-        print(gateway_unit_text(config, own, options, insecure=insecure, name=name), end="")
+        print(gateway_unit_text(config, own_node, options, insecure=insecure, name=name), end="")
         return
-    print(unit_text(config, own, name), end="")
+    print(unit_text(config, own_node, name), end="")
     for note in _environment_notes(config):
         print_note(note)
-    if report := drift.local_reports(config, drift.running(config)).get(own or ""):
+    # If the node runs now, note each setting that it has from a variable which the unit will not set.
+    if report := drift.local_reports(config, drift.running(config)).get(own_node or ""):
         for option, each in report.settings.items():
             if each.beats_file and not os.environ.get(each.origin):
                 print_note(
-                    f"{own} runs with {option} from {each.origin}, which the unit lacks; put it into {config.path}"
+                    f"{own_node} runs with {option} from {each.origin}, which the unit lacks; put it into {config.path}"
                 )
 
 
@@ -148,6 +151,8 @@ def _environment_notes(config: Config) -> list[str]:
     """Return notes on the variables that the job and its hooks will lack under systemd."""
     inheriting_hooks = [f"hooks.{event}" for event, script in scripts_of(config.hooks).items() if script.inherit_env]
     try:
+        # A job of `-- CMD` has a record with its PATH and the names of its variables, so the note can name the lost
+        # ones.
         if inheriting_hooks and JobRecord.of(config).path is not None:
             return [*filter(None, [lost_variables_warning(config, _unit_variables(), "a start by systemd")])]
     except ValueError as error:
@@ -179,11 +184,12 @@ def gateway_unit_text(
     url = None if node is None else config.node(node).http
     if url is not None and "--listen" not in options:
         place = url.partition("://")[2]
-        # A name may mean a loopback address on its own host.
-        is_name = ":" not in host_of(url) and not (
-            host_of(url).replace(".", "").isdecimal() or is_loopback(host_of(url))
-        )
-        options = {"--listen": f":{place.rpartition(':')[2]}" if is_name else place, **options}
+        url_host = host_of(url)
+        is_address = ":" in url_host or url_host.replace(".", "").isdecimal() or is_loopback(url_host)
+        # A host name may mean a loopback address on its own host. So for a name, the gateway listens on all interfaces.
+        port = place.rpartition(":")[2]
+        options = {"--listen": place if is_address else f":{port}", **options}
+    # Without --listen, any bare port gives the default host.
     host, _ = of_gateway.place_of(options.get("--listen", "0"))
     if ("--cert" in options) != ("--key" in options) or ("--client-ca" in options and "--cert" not in options):
         raise ConfigError("TLS needs --cert and --key; give both")
@@ -246,7 +252,10 @@ def _program(path: str) -> str:
 
 
 def _quoted(word: str) -> str:
-    """Return one word of a command line or of ``Environment=``, escaped and quoted for systemd."""
+    """Return one word of a command line or of ``Environment=``, escaped and quoted for systemd.
+
+    A percent sign is doubled. Quotes, backslashes and unprintable characters become hexadecimal escapes of their bytes.
+    """
     escaped = "".join(
         each if each.isprintable() and each not in '"\\' else "".join(f"\\x{byte:02x}" for byte in os.fsencode(each))
         for each in word.replace("%", "%%")

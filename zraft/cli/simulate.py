@@ -1,4 +1,10 @@
-"""``zraft simulate``: runs simulated clusters with injected faults, one process per processor."""
+"""``zraft simulate``: runs simulated clusters with injected faults, one process per processor.
+
+A `Recipe` has the seed and the options of one run, and its `line` is the command that replays it. A *campaign* runs
+many recipes in parallel, and yields each with its report, as a `Finished`. To *shrink* a failure is to search for a
+smaller recipe that fails too. The *hits* count the kinds of faults and rare situations that the runs have reached. An
+operation is *judged* if it was checked both against the log and for linearizability.
+"""
 
 import json
 import os
@@ -93,37 +99,36 @@ def simulate(
     if record is not None and replay is None:
         raise ConfigError("--record: records one run; name its seed: --replay SEED --record FILE")
     user_machine = create_machines(machine).get(USER_MACHINE)
-    template = Recipe(0, nodes, _kinds(faults), clients, events, machine)
-    numbers = range(replay, replay + 1) if replay is not None else _seeds(seeds or SEEDS)
-    recipes = (msgspec.structs.replace(template, seed=seed) for seed in numbers)
+    template = Recipe(0, nodes, _kinds(faults), clients, events, machine)  # Each run replaces the seed 0.
+    seed_range = range(replay, replay + 1) if replay is not None else _seeds(seeds or SEEDS)
+    recipes = (msgspec.structs.replace(template, seed=seed) for seed in seed_range)
     began = time.monotonic()
-    processes = min(jobs or os.cpu_count() or 1, len(numbers))
+    processes = min(jobs or os.cpu_count() or 1, len(seed_range))
     if record is not None:
         finished: Iterable[Finished] = map(partial(_recorded, record), recipes)
     else:
         finished = campaign(recipes, jobs=processes, budget_s=float("inf") if budget_s is None else budget_s)
     with redirect_stdout(report_stream(record)):
         summary = Summary()
-        cut_short = False
+        is_interrupted = False
         try:
-            _run(finished, len(numbers), summary, as_json=as_json)
+            _run(finished, len(seed_range), summary, as_json=as_json)
         except KeyboardInterrupt:
-            cut_short = True
+            is_interrupted = True
         took_s = time.monotonic() - began
-        shrunk = (
-            _smaller(summary.failures[0]) if summary.failures and shrink and replay is None and not cut_short else None
-        )
-        untested = "" if user_machine is None or cut_short else _untested(user_machine, summary)
+        should_shrink = summary.failures and shrink and replay is None and not is_interrupted
+        shrunk = _smaller(summary.failures[0]) if should_shrink else None
+        why_untested = "" if user_machine is None or is_interrupted else _untested(user_machine, summary)
         if as_json:
-            counts = None if user_machine is None else _commands_as_data(summary.machine, untested)
+            counts = None if user_machine is None else _commands_as_data(summary.machine, why_untested)
             print(json.dumps(_as_data(summary, took_s, shrunk) | {"machine": counts}))
         else:
             _print(summary, took_s, shrunk)
             if user_machine is not None:
-                _print_commands(machine, summary.machine, untested)
-    if summary.failures or untested:
+                _print_commands(machine, summary.machine, why_untested)
+    if summary.failures or why_untested:
         raise typer.Exit(1)
-    if cut_short:
+    if is_interrupted:
         raise KeyboardInterrupt
 
 
@@ -159,8 +164,8 @@ def _run(finished: Iterable[Finished], count: int, summary: Summary, *, as_json:
 
     Stop at the first failure that the user's state machine has caused.
     """
-    shows = sys.stderr.isatty() and not as_json
-    bar: Any = typer.progressbar(length=count, label="simulating", file=sys.stderr) if shows else nullcontext()
+    shows_progress = sys.stderr.isatty() and not as_json
+    bar: Any = typer.progressbar(length=count, label="simulating", file=sys.stderr) if shows_progress else nullcontext()
     with bar as progress:
         for recipe, report in finished:
             summary.add(recipe, report)
@@ -177,7 +182,7 @@ def _smaller(failure: Finished) -> Recipe | None:
     """Return a smaller run that also fails, as far as one is found within `SHRINK_S`."""
     recipe, report = failure
     if report.blames_machine:
-        return None  # Its command is named already.
+        return None  # The report already names the command at which the user's machine has failed.
     until = time.monotonic() + SHRINK_S
     return Shrinker(recipe, report, run, lambda: time.monotonic() < until).run()
 

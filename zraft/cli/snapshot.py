@@ -1,4 +1,10 @@
-"""``zraft snapshot``: saves the state of a cluster to a file, inspects such a file, and restores a cluster from it."""
+"""``zraft snapshot``: saves the state of a cluster to a file, inspects such a file, and restores a cluster from it.
+
+A node sends its state in *pieces*. Each `BackupPiece` also has `last`, the id of the newest log entry in that state.
+
+A recovery or a restore begins a new *generation* of a cluster. A node *stays out* if it runs but takes no part, as an
+old member does after a recovery. Its *rivals* are other generations that have a leader, which is a split brain.
+"""
 
 import json
 import os
@@ -89,30 +95,32 @@ def save(
         timeout_s=timeout,
         is_stale=stale,
     )
-    report = named_files.report_stream(path)
+    report_stream = named_files.report_stream(path)
     with failures.as_storage_error("write", named_files.output_name(path)), suggesting_stale("saves", is_stale=stale):
         if named_files.is_stream(path):
-            last = _send(path, config.cluster_id, fetch)
+            last_piece = _send(path, config.cluster_id, fetch)
         else:
-            last = fetch(partial(_write, *_place(named_files.followed(path)), config.cluster_id))
-    if last.warning:
-        print_note(last.warning)
+            directory, file_name = _place(named_files.followed(path))
+            last_piece = fetch(partial(_write, directory, file_name, config.cluster_id))
+    if last_piece.warning:
+        print_note(last_piece.warning)
     if path.suffix == ".gz":
         print(f"zraft: note: {file} is not compressed; for that: zraft snapshot save - | gzip > FILE", file=sys.stderr)
-    size = last.offset + len(last.data)
+    size = last_piece.offset + len(last_piece.data)
     if as_json:
         keys = {
             "file": str(file),
-            "node": last.node,
-            "index": last.last.index,
-            "term": last.last.term,
+            "node": last_piece.node,
+            "index": last_piece.last.index,
+            "term": last_piece.last.term,
             "bytes": size,
         }
-        print(json.dumps(keys), file=report)
+        print(json.dumps(keys), file=report_stream)
     else:
         print(
-            f"saved the state up to entry {last.last.index} of term {last.last.term} from {last.node}: {size:,} bytes",
-            file=report,
+            f"saved the state up to entry {last_piece.last.index} of term {last_piece.last.term}"
+            f" from {last_piece.node}: {size:,} bytes",
+            file=report_stream,
         )
 
 
@@ -187,6 +195,7 @@ def restore(
     The new cluster is not started.
     """
     with opened(named_files.path_of(file)) as saved, ExitStack() as stack:
+        # Each branch settles the new cluster's configuration, the place for its data, and the command that starts it.
         if config_file is not None or os.environ.get("ZRAFT_DISCOVERY_DNS"):
             config = load_config(config_file)
             if nodes is not None:
@@ -198,20 +207,20 @@ def restore(
                 )
             place = directory or Path(config.storage.directory)
             _ask_members(config, place)
-            start = f"zraft cluster up --config {config_file}"
+            start_command = f"zraft cluster up --config {config_file}"
             if config.discovery.dns is not None:
                 from zraft.node.volume import restoring  # noqa: PLC0415 - loads what only nodes need
 
                 config = stack.enter_context(restoring(config, place))
-                start = "zraft node run, in each replica"
+                start_command = "zraft node run, in each replica"
         elif directory is not None:
-            if (directory / MEMBERS).exists() and (directory / FILE).exists():
+            if (directory / MEMBERS).exists() and (directory / FILE).exists():  # It is that of a member.
                 _ask_members(load_config(directory / FILE))
             config = stack.enter_context(
                 new_run_directory(directory, nodes, _with_local_machines(Choice.of(machines), saved.pieces()))
             )
             place = Path(config.storage.directory)
-            start = f"zraft cluster up --dir {directory}"
+            start_command = f"zraft cluster up --dir {directory}"
         else:
             raise ConfigError(
                 "no place for the new cluster; name a run directory with --dir, or a configuration with --config"
@@ -223,7 +232,7 @@ def restore(
             raise
     if warning := clock_warning(saved.snapshot.last.term):
         print(f"zraft: warning: {warning}", file=sys.stderr)
-    elsewhere = place.absolute() != Path(config.storage.directory)
+    must_move_data = place.absolute() != Path(config.storage.directory)
     if as_json:
         _print_restored(config, snapshot, place)
         return
@@ -233,9 +242,9 @@ def restore(
         f" entry {saved.snapshot.last.index} of cluster {saved.cluster_id:016x};"
         f" it continues after entry {snapshot.last.index} in term {snapshot.last.term + 1}"
     )
-    if elsewhere:
+    if must_move_data:
         print(f"move each node's directory from {place} to {config.storage.directory}, where the node expects it")
-    print(f"start it with: {start}")
+    print(f"start it with: {start_command}")
     if config.hooks.leader is None:
         print_note("a backup has no job and no hooks; if the old cluster had any, set them again at the start")
 
@@ -257,16 +266,20 @@ def _sender(config: Config, *, is_stale: bool) -> str | None:
     here = [node.id for node in config.nodes if os.path.isdir(config.data_directory(node.id))]
     if is_stale:
         answers = ask_all(config)[1]
+        # `main_side` keeps the statuses of one generation, since the indexes of two cannot be compared.
         candidates = main_side(answers.get(node) for node in here) or main_side(answers.values())
         if not candidates:
             raise unanswered(config)
     else:
+        # Only a node that has recorded something about generations can stay out or have rivals.
         with_generation_file = [
             node for node in here if os.path.exists(config.data_directory(node) / generation_file.NAME)
         ]
         own = main_side(ask_statuses(config, with_generation_file).values()) if with_generation_file else []
         candidates = own if all(each.stays_out or each.rivals for each in own) else []
-    return max(candidates, key=lambda each: (not each.stays_out, each.commit_index)).node if candidates else None
+    if candidates:
+        return max(candidates, key=lambda each: (not each.stays_out, each.commit_index)).node
+    return None
 
 
 def _refuse_unnamed(file: Path, config: Config, pieces: Iterator[bytes]) -> None:
@@ -284,20 +297,24 @@ def _with_local_machines(choice: Choice, pieces: Iterator[bytes]) -> Choice:
     here = config_here()
     if here is None or not here.machines:
         return choice
-    saved = contents(pieces, {}).machines
-    machines = {name: class_path for name, class_path in here.machines.items() if name in saved}
-    beside = os.path.dirname(here.path)
-    return choice.after(machines, [*here.modules.path, *found_in(Path(beside), machines)]) if machines else choice
+    saved_machines = contents(pieces, {}).machines
+    machines = {name: class_path for name, class_path in here.machines.items() if name in saved_machines}
+    config_directory = os.path.dirname(here.path)
+    return (
+        choice.after(machines, [*here.modules.path, *found_in(Path(config_directory), machines)])
+        if machines
+        else choice
+    )
 
 
 def _print_restored(config: Config, snapshot: Snapshot, place: Path) -> None:
-    told = {
+    keys = {
         "cluster_id": f"{config.cluster_id:016x}",
         "index": snapshot.last.index,
         "term": snapshot.last.term,
         "directories": {node.id: str(place.absolute() / node.id) for node in config.nodes},
     }
-    print(json.dumps(told, indent=2))
+    print(json.dumps(keys, indent=2))
 
 
 def _send(path: Path, cluster_id: int, fetch: _Fetch) -> BackupPiece:
@@ -339,7 +356,7 @@ def _write(fs: FileSystem, name: str, cluster_id: int, arriving: Iterator[Backup
             new.write(piece.data)
         new.finish()
     finally:
-        new.drop()
+        new.drop()  # Removes the temporary file, unless it was finished.
     return piece
 
 

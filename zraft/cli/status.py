@@ -1,4 +1,8 @@
-"""``zraft status``: the state of every node, as the node itself reports it."""
+"""``zraft status``: the state of every node, as the node itself reports it.
+
+`answers` has the status of each node, or None for a node that does not answer. The *verdict* is the summary of the
+cluster's health that follows from all of them. A node's *condition* is what it reports of its fitness for the job.
+"""
 
 import os
 import sys
@@ -130,16 +134,17 @@ def status(
     file_config = find_config(config_file)
     config = file_config
     node = node and resolve_role(config, node)
-    count = _entry_count(node, log, as_json=json)
+    entry_count = _entry_count(node, log, as_json=json)
     verdict = None
+    # Ask all nodes, unless only one is wanted and the file lists it. `answers` gets the nodes to show.
     if node is None or check or strict or node not in (each.id for each in config.nodes):
-        config, answers = ask_patiently(config, count, timeout)
+        config, answers = ask_patiently(config, entry_count, timeout)
         _note_unlisted(file_config, answers)
         verdict = judge(answers, processes_behind(config, answers)) if node is None or check or strict else None
         all_answers = answers
         answers = {name: answers[name] for name in chosen(config, [] if node is None else [node])}
     else:
-        answers = ask_statuses(config, [node], count, settings=True, timeout_s=timeout)
+        answers = ask_statuses(config, [node], entry_count, settings=True, timeout_s=timeout)
         needs_standbys = json and _has_power_off(answers[node])
         all_answers = ask_all(config)[1] if needs_standbys else answers
     splitbrain.forget()  # The output reports a split brain itself, so no warning follows it.
@@ -151,7 +156,9 @@ def status(
     elif node is not None and (answer := answers[node]) is not None:
         print("\n".join(block(answer)))
     if not any(answers.values()):
-        raise ZraftError(str(_silent(config, node))) if strict and not check else _silent(config, node)
+        # With --strict alone, the same message has exit code 1 instead of 3.
+        error = ZraftError(str(_silent(config, node))) if strict and not check else _silent(config, node)
+        raise error
     if check and verdict is not None and not verdict.serves:
         why = verdict.level if verdict.level is Level.SPLIT_BRAIN else "no leader serves"
         raise Unavailable(f"{why}: {verdict.text}")
@@ -204,10 +211,10 @@ def _silent(config: Config, node: str | None) -> Unavailable:
     if node is not None:
         process = ask_supervisor(config).get(node)
         if process is not None and process.state != "running":
-            do = "resume" if process.state == "paused" else "start"
+            verb = "resume" if process.state == "paused" else "start"
             return Unavailable(
                 f"{node} is {process.state}{f' ({process.reason})' if process.reason else ''}."
-                f" Run: zraft cluster {do} {node}"
+                f" Run: zraft cluster {verb} {node}"
             )
     return unanswered(config, node)
 
@@ -229,11 +236,17 @@ def as_json(
     hosts = hosts_of(answers.values())
     conditions = conditions_of(answers.values())
     for name, answer in answers.items():
-        known: dict[str, Any] = msgspec.to_builtins(answer) if answer is not None else {}
-        shown = {key: known.get(key) for key in _KEYS}
-        shown |= {"node": name, "endpoint": present(config.node(name).client), "healthy": known.get("healthy", False)}
-        shown["host"] = known.get("host") or hosts.get(name)
+        reported: dict[str, Any] = msgspec.to_builtins(answer) if answer is not None else {}
+        shown = {key: reported.get(key) for key in _KEYS}
+        shown |= {
+            "node": name,
+            "endpoint": present(config.node(name).client),
+            "healthy": reported.get("healthy", False),
+        }
+        shown["host"] = reported.get("host") or hosts.get(name)
         shown["generation"] = None if answer is None or answer.generation == ORIGINAL else answer.generation._asdict()
+        # From here on, `a and b` gives None, and so null, if the node has not answered or has not reported `a`. A node
+        # "stays out" if it runs but takes no part in the cluster.
         shown["stays_out"] = answer and bool(answer.stays_out)
         shown["warnings"] = answer and warnings_of(answer, answers)
         condition = conditions.get(name)
@@ -247,14 +260,15 @@ def as_json(
         shown["readiness"] = run and run.readiness
         shown["script_command"], shown["script_pid"] = job_of(answer)
         shown["script_restarts"] = answer and answer.script and answer.script.restarts
-        if run is not None and run.told.finishing is not None:
+        if run is not None and run.told.finishing is not None:  # `told` is the run as its node has reported it.
             shown["finishing"] = msgspec.to_builtins(run.told.finishing)
         if with_log:
-            shown["log"] = known.get("log", [])
+            shown["log"] = reported.get("log", [])
         nodes.append(shown)
     lease = newest_lease(answers)
-    whole = {"cluster": config.cluster.name, "nodes": nodes, "office": lease and msgspec.to_builtins(lease)}
+    # "office" is the released name of the script lease.
+    document = {"cluster": config.cluster.name, "nodes": nodes, "office": lease and msgspec.to_builtins(lease)}
     if verdict is not None:
-        whole["verdict"] = {**verdict.as_keys(), "serves": verdict.serves}
-    whole["differences"] = msgspec.to_builtins(differences(answers.values()))
-    return ascii_json(msgspec.json.format(msgspec.json.encode(whole), indent=2))
+        document["verdict"] = {**verdict.as_keys(), "serves": verdict.serves}
+    document["differences"] = msgspec.to_builtins(differences(answers.values()))
+    return ascii_json(msgspec.json.format(msgspec.json.encode(document), indent=2))

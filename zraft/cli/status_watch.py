@@ -51,7 +51,7 @@ def watch(config_file: Path | None, command: Sequence[str], timeout_s: float, *,
             runner.changed(_occasion(sight, message))
         look_at_ms = now_ms() + LOOK_EVERY_MS
 
-    with closing(Kept()) as connections:
+    with closing(Kept()) as connections:  # All polls share these connections to the nodes.
         connections.use()
         return runner.follow(lambda: look_at_ms, take)
 
@@ -67,7 +67,9 @@ class WatchedCluster:
         self._config: Config | None = None
         """The same configuration, with the members that the nodes have reported since."""
         self._last: Sight | None = None
+        """The result of the last poll. Its stage is ``GONE`` if no node has answered."""
         self._stop: StopView | None = None
+        """The ``zraft job stop`` that was in force at the last poll, if any."""
 
     def look(self) -> Sight:
         """Poll the cluster once.
@@ -106,7 +108,7 @@ class WatchedCluster:
             return _out_of_reach(f"there is no {places(self._config_file)[0]} yet")
         self._config, answers = ask_patiently(self._config, 0, self._timeout_s)
         self._stop = job_state(answers).stop
-        splitbrain.forget()
+        splitbrain.forget()  # The watch reports a split brain itself, so no warning follows at its end.
         return sight_of(answers, processes_behind(self._config, answers))
 
 

@@ -27,7 +27,7 @@ def ask_patiently(config: Config, log: int, timeout_s: float) -> tuple[Config, d
     except KeyRefused:
         if not any(answers.values()):  # Otherwise the key is right, and the other nodes warn of the refusing one.
             raise
-    config = grown(config, answers.values())
+    config = grown(config, answers.values())  # With the members that the late answers have named.
     # The first answers are old by now: they may name a leader that had just failed.
     others = [each.id for each in config.nodes if each.id not in (*silent, *halted)]
     fresh = ask_statuses(config, others, log, settings=True) if others else {}

@@ -1,4 +1,8 @@
-"""``zraft token``: creates, lists and revokes the tokens with which nodes join."""
+"""``zraft token``: creates, lists and revokes the tokens with which nodes join.
+
+A token contains the secret half of a client key with the role ``join``, the cluster's public keys, and the addresses of
+its members. The cluster stores only the public half, among its other keys.
+"""
 
 import json
 import os
@@ -105,7 +109,7 @@ def revoke(
 
     Nodes that have joined with it stay members, and keep the secret. Exit code 1: there is no such token.
     """
-    if (name is None) != every:
+    if (name is None) != every:  # Exactly one of NAME and --all is needed.
         raise ConfigError("give either the name of a token, or --all; see zraft token list")
     if name is not None and looks_like_token(name):
         name = read_token(name, "NAME").name

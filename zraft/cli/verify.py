@@ -59,14 +59,11 @@ def verify(
 
 def lines(found: Verification) -> list[str]:
     """Return the result in a sentence, and a table of the digests."""
-    rows = [
-        Line(
-            (one_line(machine), digest[:_DIGEST_SHOWN], " ".join(node for node in digests if digests[node] == digest)),
-            "",
-        )
-        for machine, digests in found.digests.items()
-        for digest in dict.fromkeys(digests.values())
-    ]
+    rows = []
+    for machine, digest_by_node in found.digests.items():
+        for digest in dict.fromkeys(digest_by_node.values()):  # One row for each different digest.
+            nodes = " ".join(node for node in digest_by_node if digest_by_node[node] == digest)
+            rows.append(Line((one_line(machine), digest[:_DIGEST_SHOWN], nodes), ""))
     table = grid(("MACHINE", "DIGEST", "NODES"), rows, colour=False) if rows else []
     missing = [f"not compared: {node} {why}" for node, why in found.not_compared.items()]
     differences = [line for each in found.differences for line in (each.text, f"    {each.advice}")]

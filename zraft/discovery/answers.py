@@ -10,7 +10,8 @@ another, so only the newest answer counts, and a change takes effect at once.
 Merging is safe, because it only adds addresses, and each lookup asks again which node runs at each address:
 
 * A bootstrap never relies on a complete answer. It needs the consent of `expect` nodes, and is safe for any addresses
-  (`bootstrap`). More addresses can enlarge or delay a proposed cluster, but two proposals that share a node still do.
+  (`bootstrap`). More addresses can enlarge or delay a proposed cluster, but two proposals that shared a node still
+  share it.
 * A member is gone only if its address is missing (`replica.membership.autopilot`). More addresses delay a removal,
   and never cause one.
 """
@@ -73,7 +74,8 @@ class RecentAnswers:
             return
         self._changes = self._changes + 1
         self._changed_at = now_s
-        if is_exchange(before, answer) and ({*answer} - {*before}) & self._shown_at.keys():
+        returned = ({*answer} - {*before}) & self._shown_at.keys()
+        if is_exchange(before, answer) and returned:
             self._returns += 1
         self._shown_at |= dict.fromkeys(answer, self._changes)
         # A random answer includes an address once in len(self._shown_at) / len(answer) times.

@@ -18,6 +18,10 @@ So a pledge counts for at most one bootstrap. Among fewer than twice `expect` no
 is at most one cluster. An answer may be late by any time: a pledge that the proposer sees stands until the proposer
 itself gives up, and a proposal that was given up stays so. None of this needs all addresses of the name, or addresses
 from one lookup; so recent DNS answers may be merged (`answers`).
+
+In the code, `standings` are the states of the empty nodes in a lookup, by id, and `listed` is the list of rule 2,
+sorted; it is empty while there is no list. A `Sighting` is the answer at one address. A *stranger* is a node that
+belongs to another cluster, and *twins* are two processes with one node id.
 """
 
 from collections.abc import Callable, Iterable
@@ -37,6 +41,7 @@ _NAMED_MAX = 5
 ClusterId = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{16}\Z")]
 """A cluster's id: 16 hex digits, as in the option `cluster.id`."""
 RandomId = Annotated[NodeId, msgspec.Meta(pattern=r"^[0-9a-f]{8}\Z")]
+"""The id that a replica draws for itself: 8 hex digits."""
 
 
 class Proposal(msgspec.Struct, frozen=True):
@@ -132,16 +137,17 @@ class Bootstrap:
         """Advance the protocol with a new lookup: join a cluster, or propose, accept or complete a bootstrap."""
         seen = [each for each in lookup.answers.values() if each is not None and not self._is_stranger(each)]
         if clusters := {f"{each.cluster_id:016x}" for each in seen if each.cluster_id}:
-            self._enter(clusters)
+            self._enter(clusters)  # Rule 1.
             return
         standings = {each.node: standing for each in seen if (standing := _standing_of(each)) is not None}
-        obstacle = self._obstacle(lookup, standings)
+        obstacle = self._obstacle(lookup, standings)  # Rule 2.
         listed = () if obstacle else tuple(sorted(standings))
-        self._follow_pledge(listed, standings, now_ms)
+        self._follow_pledge(listed, standings, now_ms)  # Giving up, in rules 5 and 6.
         if listed and self.identity.pledge is None:
-            self._pledge(listed, standings[listed[0]].pledge, now_ms)
+            lowest = listed[0]
+            self._pledge(listed, standings[lowest].pledge, now_ms)  # Rules 3 and 4.
         if self._proposes():
-            self._count(standings)
+            self._count(standings)  # Rule 5.
         self.waiting = f"waiting {self._awaited(obstacle, listed, standings, now_ms)}"
 
     # -- the rules -----------------------------------------------------------------------------------------------------
@@ -152,7 +158,7 @@ class Bootstrap:
         if pledge is not None and pledge.cluster in clusters:
             clusters = {pledge.cluster}
         if len(clusters) == 1:
-            self.identity = replace(self.identity, cluster=min(clusters))
+            self.identity = replace(self.identity, cluster=min(clusters))  # The only one.
         else:
             self.waiting = (
                 f"waiting until {self._terms.dns} leads to one cluster, not to {_some(clusters)}; stop the nodes of"
@@ -266,11 +272,19 @@ def _twins_in(lookup: Lookup) -> str:
 
     That prevents a bootstrap, because each of the processes could pledge itself to another proposal.
     """
+    # For each node id, one address of each of its processes, by the boot id of that process.
     processes: dict[NodeId, dict[int, str]] = {}
     for address, each in sorted(lookup.answers.items()):
         if each is not None:
             processes.setdefault(each.node, {}).setdefault(each.boot_id, address)
-    return next((f"{node}, not those at {_some(at.values())}" for node, at in processes.items() if len(at) > 1), "")
+    return next(
+        (
+            f"{node}, not those at {_some(addresses.values())}"
+            for node, addresses in processes.items()
+            if len(addresses) > 1
+        ),
+        "",
+    )
 
 
 def _some(names: Iterable[str]) -> str:

@@ -1,4 +1,8 @@
-"""Interprets a lookup for a client: which cluster is at the DNS name and who its members are, or why there is none."""
+"""Interprets a lookup for a client: which cluster is at the DNS name and who its members are, or why there is none.
+
+A *lookup* is one round of discovery: a DNS query, and a `Hello` request to each address. A `Sighting` is the answer at
+one address. Its cluster id is 0 if that node has no cluster yet.
+"""
 
 import socket
 from collections import Counter
@@ -58,6 +62,7 @@ def cluster_in(lookup: Lookup, resolver: Resolver, cluster_id: int = 0) -> Found
     """
     if lookup.refusal:
         raise KeyRefused(lookup.refusal)
+    # The nodes that have answered, grouped by the id of their cluster.
     clusters: dict[int, dict[NodeId, Sighting]] = {}
     for each in lookup.answers.values():
         if each is not None and each.cluster_id:
@@ -66,6 +71,7 @@ def cluster_in(lookup: Lookup, resolver: Resolver, cluster_id: int = 0) -> Found
         cluster_id = _local_cluster(lookup)
     if cluster_id in clusters or (len(clusters) == 1 and not cluster_id):
         return _described(clusters[cluster_id or next(iter(clusters))].values())
+    # The cluster is not there, or the choice is ambiguous. The rest finds the right error.
     if not clusters:
         raise Unavailable(_absence(lookup, resolver))
     listed = " and ".join(f"{id:016x} ({_some(nodes)})" for id, nodes in sorted(clusters.items()))
@@ -97,6 +103,7 @@ def _described(sightings: Collection[Sighting]) -> Found:
 
     So the others outvote a node that is joining, or has missed its removal.
     """
+    # How many nodes report each set of members.
     counts = Counter(frozenset(each.members) for each in sightings)
     best = max(sightings, key=lambda each: (each.leads, counts[frozenset(each.members)], len(each.members)))
     try:

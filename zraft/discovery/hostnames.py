@@ -34,6 +34,8 @@ def with_hosts(text: str, hosts: Hosts) -> str:
     if not (named := {node: host for node, host in telling(hosts).items() if _RANDOM_ID.fullmatch(node)}):
         return text
     ids = "|".join(map(re.escape, named))
+    # A command is matched first, and stays as it is. Group 1 is an id that is not part of a word or a path, and not in
+    # parentheses already.
     return re.sub(
         rf"{_COMMAND}|(?<![\w/(])({ids})(?![\w@/])",
         lambda found: f"{named[found[1]]} ({found[1]})" if found[1] else found[0],

@@ -13,6 +13,7 @@ def endpoints_of(config: Config, node: NodeId) -> Endpoints:
     name = config.discovery.dns
     port = config.discovery.port
     assert name is not None, "the nodes are listed"
+    # The ports for peers, clients and events follow each other.
     return Endpoints(*(endpoint_of(node, name, port + offset) for offset in range(3)))
 
 

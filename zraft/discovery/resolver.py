@@ -3,6 +3,13 @@
 Such a *lookup* takes time, so a thread does it: about once a second, as long as callers ask for the result. It
 tells `wire.names` where each node is, and the sockets of the process follow. The DNS query has a thread of its own, so
 a name server that does not answer does not stop the polling of known addresses.
+
+`Resolver` runs the loop. In each round, `_DnsQueries` gets the addresses, and `_Questions` sends `Hello` to each, over
+one `_Contact` per address. A `Sighting` is the answer at one address, and a `Lookup` has all of them.
+
+A program may fork at any time, and the child inherits these objects without their threads. So threads, listeners and
+queries are recorded with `this_process`, a number that differs in a child. `halt_unless` blocks a thread for ever if it
+finds itself in another process than its own.
 """
 
 import threading
@@ -57,12 +64,13 @@ class Resolver:
         self.port = port
         self.keyring = keyring
         self.newest: Lookup | None = None
+        # When `newest` was made, and until when the lookups go on. Each call of `look` extends the latter.
         self._made_at = self._wanted_until = -inf
         self._dns = _DnsQueries(name)
         self.places: dict[NodeId, tuple[str, ...]] = {}
         """The addresses of each node. The dict is replaced when an address changes, and only then."""
         self.unlisted: tuple[NodeId, int] | None = None
-        """The value to send as `Hello.unlisted`; the node of this process sets it."""
+        """For `Hello`: id and boot id of this process's node, if the name does not lead to it. That node sets it."""
         self._threads: dict[int, threading.Thread] = {}
         """The lookup thread of each process. No lock guards this: a fork would copy it locked."""
         self._listeners: dict[Callable[[], object], int] = {}
@@ -78,9 +86,10 @@ class Resolver:
             thread = threading.Thread(
                 target=self._run, args=(process,), name=f"zraft-resolver-{self.name}", daemon=True
             )
+            # Several threads may get here at once. Only the one whose `setdefault` has stored its thread starts it.
             if self._threads.setdefault(process, thread) is thread and (failure := _start(thread)):
                 del self._threads[process]
-                if not self.is_recent:  # A listener may look again at once.
+                if not self.is_recent:  # A listener may call `look` again at once, which must not publish again.
                     self._publish(dict.fromkeys(self._dns.addresses), failure)
         return self.newest
 
@@ -145,7 +154,9 @@ class Resolver:
             lookup = self._publish(answers, failure, questions.obstacle, questions.refusal)
             if before is None or _outline(before) != _outline(lookup):
                 changed_at = began
-            until = began + (EVERY_S if _is_complete(lookup) or began > changed_at + HURRY_S else HURRIED_EVERY_S)
+            is_settled = _is_complete(lookup) or began > changed_at + HURRY_S
+            interval_s = EVERY_S if is_settled else HURRIED_EVERY_S
+            until = began + interval_s
             while (left_s := min(until, self._wanted_until) - monotonic()) > 0:
                 questions.listen(left_s)
 
@@ -167,18 +178,21 @@ class Resolver:
 
         A node is where it has answered. Otherwise it is where other nodes report it, or else where it was before.
         """
+        # Start from the old addresses, without those at which some node has answered now.
         places = {node: tuple(each for each in at if not answers.get(each)) for node, at in self.places.items()}
+        # An address that others report replaces them, unless one of the old ones is still among the name's addresses.
         for node, address in _reported_addresses(answers).items():
             if not any(each in answers for each in places.get(node, ())):
                 places[node] = (address,)
-        found: dict[NodeId, tuple[str, ...]] = {}
+        # The addresses at which a node has answered itself take precedence over both.
+        answered_at: dict[NodeId, tuple[str, ...]] = {}
         for address, sighting in answers.items():
             if sighting is not None:
-                found[sighting.node] = (*found.get(sighting.node, ()), address)
-        for node, addresses in (places | found).items():
-            if node in found or addresses != self.places.get(node):
+                answered_at[sighting.node] = (*answered_at.get(sighting.node, ()), address)
+        for node, addresses in (places | answered_at).items():
+            if node in answered_at or addresses != self.places.get(node):
                 names.place(node, self.name, addresses, self)
-        places = {node: addresses for node, addresses in (places | found).items() if addresses}
+        places = {node: addresses for node, addresses in (places | answered_at).items() if addresses}
         self.places = self.places if places == self.places else places
 
 
@@ -204,13 +218,13 @@ def _reported_addresses(answers: dict[str, Sighting | None]) -> dict[NodeId, str
 
     The name server of another node may know more than ours. The leader's report takes precedence.
     """
-    told: dict[NodeId, str] = {}
+    reported: dict[NodeId, str] = {}
     for sighting in sorted(filter(None, answers.values()), key=lambda each: (each.leads, each.node)):
         for node, endpoint in sighting.members.items():
             address = names.address_in(endpoint)
             if address is not None and not answers.get(address):
-                told[node] = address
-    return told
+                reported[node] = address
+    return reported
 
 
 def _outline(lookup: Lookup) -> object:
@@ -257,6 +271,7 @@ class _DnsQueries:
         more than `IDLE_S` later.
         """
         is_outdated = monotonic() > self._asked_at + IDLE_S
+        # Start a query if there is none, if it is that of the parent before a fork, or if its outcome is too old.
         if self._running is None or self._running[0] != this_process() or (self._running[2] and is_outdated):
             outcome: list[_Outcome] = []
             thread = threading.Thread(target=self._run, args=(outcome,), name=f"zraft-lookup-{self._name}", daemon=True)
@@ -264,8 +279,9 @@ class _DnsQueries:
                 return failure
             self._running = this_process(), thread, outcome
             thread.join(ROUND_TRIP_MAX_S if self.addresses else names.SLOW_ANSWER_S)
-        self._asked_at, outcome = monotonic(), self._running[2]
-        if not outcome:
+        self._asked_at = monotonic()
+        _, _, outcome = self._running
+        if not outcome:  # The thread has yet to append its one item.
             return NO_ANSWER
         self._running = None
         if isinstance(outcome[0], str):
@@ -304,7 +320,9 @@ class _Contact(Channel):
 
     def advance(self) -> None:
         """Send a pending `Hello` if there is a connection, and read the answers."""
-        self.is_due |= self.take_reports() and self.silent_since is not None
+        # A broken connection loses an unanswered request, so that is sent again.
+        if self.take_reports() and self.silent_since is not None:
+            self.is_due = True
         if self.is_due and self.send(self.question):
             self.is_due = False
         for reply in self.replies():
@@ -349,12 +367,15 @@ class _Questions:
         self._connect(addresses, began)
         contacts = self._contacts.values()
         for contact in contacts:
-            contact.question, contact.is_due, contact.silent_since = question, True, contact.silent_since or began
+            contact.question = question
+            contact.is_due = True
+            contact.silent_since = contact.silent_since or began
         until = began + ROUND_TRIP_MAX_S
         while any(each.silent_since for each in contacts) and (left_s := until - monotonic()) > 0:
             self.listen(left_s)
             if is_first and _has_majority(each.answer for each in contacts):
                 until = min(until, monotonic() + LAST_ANSWERS_S)
+            # The usual wait is over, but a first answer may take longer.
             elif is_first and until <= monotonic() < began + FIRST_ANSWER_MAX_S:
                 until = monotonic() + self._patience_s()
         answers = {address: self._contacts[address].answer for address in addresses}

@@ -27,6 +27,8 @@ class Process(NamedTuple):
 
 
 class _Seen(NamedTuple):
+    """When a process was first and last seen, and where."""
+
     first_at: float
     last_at: float
     place: str
@@ -53,6 +55,7 @@ class Twins:
 
 
 def _places_of_twins(processes: Iterable[_Seen]) -> list[str]:
+    """Return the places of those processes of one node id whose lifetimes overlap another's by `OVERLAP_MS`."""
     twins = {
         each
         for one, other in combinations(processes, 2)

@@ -1,4 +1,8 @@
-"""A `Replicated` class behind the codec of a cluster, in memory. It restarts from its snapshot after each command."""
+"""A `Replicated` class behind the codec of a cluster, in memory. It restarts from its snapshot after each command.
+
+`machine` returns the same `Proxy` that a real client does. But its methods are `_Method`s, which hand the encoded call
+to a `_Node` instead of a cluster. That has the `Adapter` through which a real node runs the class.
+"""
 
 import contextvars
 import threading
@@ -49,6 +53,8 @@ def machine(kind: type[Machine]) -> Machine:
     ConfigError
         A node would not load the class.
     """
+    # The target says which machine a proxy calls, and through which caller. There is no client, so a `_Node` is the
+    # caller.
     target = target_of(cast("Any", None), kind, None, {})
     return cast("Machine", Proxy(target._replace(caller=cast("Any", _Node(kind, target.name))), _Method))
 
@@ -69,14 +75,17 @@ class _Node:
     def __init__(self, kind: type[Replicated], name: str) -> None:
         self._name = name
         self._adapter = Adapter(kind)
-        self._adapter.refuses_doubts = True
+        self._adapter.refuses_doubts = True  # State that a restart may change is an error here, not only a warning.
         check_additions(name, self._adapter, Schema())
         for text in self._adapter.offer.warnings:
             warnings.warn(f"the machine {name} {text}", stacklevel=3)
         self._at = Applied(1, 1, 0, 1, _NODE, Membership((_NODE,)), FEATURE_LEVEL, version=kind.version)
+        """The log position and time that the class sees as ``self.at``. It begins at the first entry, at time 0."""
         self._time_ms = 0.0
         self._warned = ""
+        """The last warning that was passed on."""
         self._saved = self._snapshot()
+        """The snapshot after the last successful command."""
         self.changed = threading.Condition()
         """Guards the state, and is notified after each command."""
 
@@ -94,16 +103,17 @@ class _Node:
                 self._warn()
 
     def _answer(self, method: Method, request: bytes) -> bytes:
+        """Carry out a call. If the class has refused it, the state must be unchanged; otherwise `_restart` follows."""
         try:
             answer = self._call(method, request)
         except (InvalidRequest, StoreFull):
             self._require_same(method)
             raise
-        except Exception as error:  # noqa: BLE001 - it is the cause, without any secret
+        except Exception as error:  # noqa: BLE001 - it becomes the cause, without the call's inputs
             self._restart(method)
             cause = without_inputs(error).with_traceback(error.__traceback__)
             raise MachineFailed(f"the machine {self._name} failed: {locate_error(error)}") from cause
-        if is_exception(answer):
+        if is_exception(answer):  # One of the exceptions that the class declares, which is a refusal too.
             self._require_same(method)
         else:
             self._restart(method)
@@ -200,6 +210,7 @@ class _Watch:
         """Return the first answer for which `predicate` is true; raise `TimeoutError` if there is none in time."""
 
         def found() -> list[Any]:
+            # In a list, because `wait_for` needs a true value, and the result itself may be false.
             result = self._read(self._ask())
             return [result] if predicate(result) else []
 

@@ -20,7 +20,7 @@ _ID = "n1"
 class TestNode:
     """A running node, with a client for it."""
 
-    __test__ = False
+    __test__ = False  # Despite its name, pytest must not collect this class.
 
     def __init__(self, config: Config, timeout_s: float) -> None:
         self._config = config
@@ -34,14 +34,14 @@ class TestNode:
 
     def reset(self) -> None:
         """Remove all leases and keys, and put classes and catalog into their initial state."""
-        for each in singleton.running.copy():  # They would queue again.
+        for each in singleton.running.copy():  # Otherwise they would queue for their locks again.
             if each.uses(self._config.node(_ID).client):
                 each.close()
         for number in self.client.leases.numbers():
             with suppress(LeaseNotFound):  # It has just expired.
                 self.client.leases.end(number)
         self.client.kv.transaction(then=[Delete(b"", prefix=True)])
-        self.client.command(reset.MACHINE, b"")
+        self.client.command(reset.MACHINE, b"")  # A command to this machine resets the other state machines.
 
 
 @contextmanager
@@ -58,7 +58,7 @@ def running_node(machines: Iterable[str], timeout_s: float) -> Iterator[TestNode
             with node.client:
                 yield node
         finally:
-            child.kill()  # Its data goes anyway.
+            child.kill()  # A clean stop is not needed, since its data is deleted.
 
 
 def _by_name(machines: Iterable[str]) -> dict[str, str]:

@@ -53,6 +53,7 @@ def register(
     If the topic has a partition of this number, the command only prints its uuid. By default all replicas are in
     sync, and the first replica in sync is the leader.
     """
+    # The fields that the user has given; None for those left out. A note says if an existing record differs.
     given = {
         "replicas": broker_ids("--replicas", replicas),
         "isr": broker_ids("--isr", isr),

@@ -2,6 +2,9 @@
 
 The user names a record either by positional arguments (*words*), as in ``partition get orders 0``, or by options with
 the names of its fields.
+
+A partition or a producer has an *owner*, its topic or its broker. It is named by its uuid, or by a pair: the owner and
+its number there. The `Key` types hold such a name, in the form that the catalog takes.
 """
 
 import json
@@ -126,6 +129,7 @@ def print_events(events: Sequence[Happened], *, as_json: bool) -> None:
 
 def metadata_as_json(fetched: Metadata) -> dict[str, Any]:
     """Return the object that ``zraft catalog fetch --json`` prints."""
+    # The first field is the revision. Each of the others is a list of records of one kind.
     parts = {name: [plain(each) for each in getattr(fetched, name)] for name in fetched.__struct_fields__[1:]}
     return {"revision": fetched.revision, **parts}
 
@@ -134,6 +138,7 @@ def metadata_as_text(fetched: Metadata) -> Iterator[str]:
     """Yield lines: the revision, and a table for each kind of record."""
     names = names_by_uuid(fetched.brokers, fetched.topics)
     yield f"revision {fetched.revision}"
+    # The first field is the revision, which is printed above.
     for part in fetched.__struct_fields__[1:]:
         rows = getattr(fetched, part)
         if rows:
@@ -199,7 +204,10 @@ def partition_key(words: list[str] | None, topic: str | None, number: int | None
     key = _pair_or_uuid(words or [], (topic, number), uuid)
     if key is None:
         raise ConfigError("name one partition: by TOPIC PARTITION_ID, a uuid, --topic and --partition-id, or --uuid")
-    return PartitionKey(key if isinstance(key, str) else (key[0], _number("PARTITION_ID", key[1])))
+    if isinstance(key, str):
+        return PartitionKey(key)
+    topic_word, number_word = key
+    return PartitionKey((topic_word, _number("PARTITION_ID", number_word)))
 
 
 def producer_key(words: list[str] | None, owner: str | None, number: int | None, uuid: str | None) -> ProducerKey:
@@ -207,13 +215,19 @@ def producer_key(words: list[str] | None, owner: str | None, number: int | None,
     key = _pair_or_uuid(words or [], (owner, number), uuid)
     if key is None:
         raise ConfigError("name one producer: by BROKER PRODUCER_ID, a uuid, --broker and --producer-id, or --uuid")
-    return ProducerKey(key if isinstance(key, str) else (broker_name(key[0]), _number("PRODUCER_ID", key[1])))
+    if isinstance(key, str):
+        return ProducerKey(key)
+    broker_word, number_word = key
+    return ProducerKey((broker_name(broker_word), _number("PRODUCER_ID", number_word)))
 
 
 def _pair_or_uuid(
     words: list[str], flags: tuple[str | None, int | None], uuid: str | None
 ) -> tuple[str, str] | str | None:
-    """Return the key that words and flags give together; None unless they give exactly one."""
+    """Return what words and flags name together: a pair of owner and number, or a uuid.
+
+    Return None unless they name exactly one record. `flags` are the values of the options for the owner and the number.
+    """
     owner, number = flags
     if len(words) == 1 and not _UUID.fullmatch(words[0]):
         return None  # The second half of the pair is missing.

@@ -31,11 +31,12 @@ def has_ended_within(seconds: float, is_done: Callable[[], bool] = lambda: False
     with MonitorSignals() as signals:
         while not (signals.ended or is_done()) and time.monotonic() < until:
             time.sleep(_CHECK_EVERY_S)  # Nothing tells when another container has written a file.
-            signals.take()
+            signals.take()  # Sets `ended` if a signal has asked this process to exit.
         return signals.ended
 
 
 def _is_written(path: Path) -> bool:
+    """Return whether a path exists, and is not an empty regular file."""
     return path.exists() and not (path.is_file() and path.stat().st_size == 0)
 
 
@@ -55,11 +56,12 @@ def awaited(config: Config, say: Callable[[str], None] = say_waiting) -> Config 
     last_reason = ""
     with MonitorSignals() as signals:
         while not signals.ended:
+            # A lookup is one round of discovery: a DNS query, and a request to each address.
             lookup = resolver.wait(lookup, _CHECK_EVERY_S)
             try:
                 if resolver.is_recent:
                     return located(config)
-            except ClusterReplaced:
+            except ClusterReplaced:  # A kind of `Unavailable` for which waiting does not help.
                 raise
             except Unavailable as error:
                 if str(error) != last_reason:

@@ -39,6 +39,8 @@ def _parse(given: str | float, least: float | None, most: float | None) -> float
         ) from None
     if isnan(value):
         raise typer.BadParameter(NOT_NAN)
-    if not (-inf if least is None else least) <= value <= (inf if most is None else most):
+    lowest = -inf if least is None else least
+    highest = inf if most is None else most
+    if not lowest <= value <= highest:
         raise typer.BadParameter(f"{given} is not in the range {range_text(least, most)} (seconds)")
     return value

@@ -63,8 +63,10 @@ def event_as_text(event: Event, width: int = 0, *, brief: bool = False, dated: b
     """
     body = body_of(event)
     moment = iso(happened_ms(event, body))
+    # Without the date, only the time of day is left: what stands between the T and the final Z.
     clock = moment if dated else moment[moment.index("T") + 1 : -1]
     role = "" if brief else f"{role_word(event.role):<13} "
+    # The guard records a hook's event if its node has died. Such an event has the term in its body.
     term = body.term if isinstance(body, HookEvent) and body.by_guard else event.term
     head = f"{clock} {event.node:<{width}} t{term:<3} {role}{event.kind:<8} "
     return one_line(head + _description(event, body))
@@ -118,10 +120,10 @@ def _role(change: RoleEvent) -> str:
     text = f"{_exact_role(change.role)} in term {change.term}"
     if change.leader is not None and change.role != "leader":
         text += f", follows {change.leader}"
-    about = [_ROLE_REASONS.get(change.reason, change.reason)] if change.reason else []
+    remarks = [_ROLE_REASONS.get(change.reason, change.reason)] if change.reason else []
     if change.prev_role is not None and change.prev_role != change.role:
-        about.append(f"was {_exact_role(change.prev_role)}")
-    return f"{text} ({', '.join(about)})" if about else text
+        remarks.append(f"was {_exact_role(change.prev_role)}")
+    return f"{text} ({', '.join(remarks)})" if remarks else text
 
 
 def _exact_role(role: str) -> str:
@@ -129,6 +131,7 @@ def _exact_role(role: str) -> str:
 
 
 def _hook(run: HookEvent) -> str:
+    """Return the text for an event of a hook's run: a line of its output, or its new state with the reasons."""
     name = f"{run.event} #{run.seq}"
     if run.state == HookState.OUTPUT:
         return f"{name} output: {run.line}"
@@ -202,7 +205,10 @@ def _transfer(transfer: TransferEvent) -> str:
 
 
 def _fault(cut: FaultEvent) -> str:
-    """Return which links of a node fault injection has cut."""
+    """Return which links of a node fault injection has cut.
+
+    The node's messages to the nodes in `lost_to` are dropped, and so are those from the nodes in `deaf_to`.
+    """
     groups = {
         "partitioned from": tuple(node for node in cut.lost_to if node in cut.deaf_to),
         "cannot send to": tuple(node for node in cut.lost_to if node not in cut.deaf_to),

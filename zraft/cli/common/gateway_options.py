@@ -34,9 +34,11 @@ def url_of(text: str) -> str:
 
 
 def place_of(text: str) -> tuple[str, int]:
-    """Return host and port of ``--listen``; a port alone means this host only."""
+    """Return host and port of ``--listen``. ``PORT`` alone means this host only, and ``:PORT`` all interfaces."""
     match = _PLACE.fullmatch(text)
     if match is None or int(match["port"]) > _PORT_MAX:
         raise ConfigError(f"--listen: must be HOST:PORT, such as 127.0.0.1:2379 or [::1]:2379, not {text!r}")
     host = (match["host"] or "").strip("[]")
-    return (host or ("127.0.0.1" if match["host"] is None else "0.0.0.0")), int(match["port"])  # noqa: S104 - asked for
+    if not host:
+        host = "127.0.0.1" if match["host"] is None else "0.0.0.0"  # noqa: S104 - the user has asked for it
+    return host, int(match["port"])

@@ -71,11 +71,12 @@ def fitted(columns: Columns, lines: Sequence[Line], width: int, *, colour: bool 
     """Return the table for `width` columns: each date stands above its rows, and a long cell below its row."""
     headers = [header for header in columns.headers if header not in columns.steady]
     rows = [_row(columns, line) for line in lines]
+    # Find the highest limit for the length of a cell at which the table still fits. If none fits, take the lowest.
     cell_limits = range(len(_BELOW), CELL_MAX + 1)
     fitting_count = bisect_right(cell_limits, width, key=lambda size: _width(headers, rows, size))
     cell_limit = cell_limits[max(fitting_count - 1, 0)]
     table = grid(headers, [row.line(cell_limit) for row in rows], colour=colour)
-    shown = table[:1]
+    shown = table[:1]  # The headers.
     heading = ""
     for row, text in zip(rows, table[1:], strict=True):
         if row.heading not in ("", heading):
@@ -88,7 +89,11 @@ def fitted(columns: Columns, lines: Sequence[Line], width: int, *, colour: bool 
 
 
 def _row(columns: Columns, line: Line) -> _Row:
-    """Split the heading off a line. A time of a later day keeps its date."""
+    """Split the heading off a line.
+
+    The date of the line's first time goes into the heading, and all times of that day lose their date. A time of a
+    later day keeps it.
+    """
     cells = dict(zip(columns.headers, map(one_line, line.cells), strict=True))
     dates = {header: cells[header].partition("T")[0] for header in columns.times if cells[header] != "-"}
     date = next(iter(dates.values()), "")

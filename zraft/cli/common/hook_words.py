@@ -1,4 +1,8 @@
-"""Why a hook ran and how it ended, for ``zraft hooks history`` and ``zraft events``. JSON has the reasons as codes."""
+"""Why a hook ran and how it ended, for ``zraft hooks history`` and ``zraft events``. JSON has the reasons as codes.
+
+The *guard* and the *keeper* are the two processes that watch over a running hook for its node. A *planned stop*, such
+as a drain, first tells the job to finish, and gives it a grace period for that.
+"""
 
 from zraft.client.history import HookRun
 from zraft.job.state.finishing import cause_text, end_remark
@@ -46,14 +50,14 @@ def end_text(run: HookRun | HookEvent) -> str:
 
 def was_skipped(run: HookRun) -> bool:
     """Return whether a run was dropped before its start. If it failed to start, its reason is an error message."""
-    return run.started is None and run.reason in _ENDS | _SKIPS
+    return run.started is None and run.reason in (_ENDS | _SKIPS)
 
 
 def purpose_text(run: HookRun, previous: HookRun | None) -> str:
     """Return why a hook ran. `previous` is the last leader or follower hook that started on the same node."""
     if run.event != "follower":
         return _PURPOSES.get(run.event, run.event)
-    if run.seq == 1:
+    if run.seq == 1:  # A node numbers its hook runs from 1 each time it starts.
         return "node startup"
     has_failed_before = previous is not None and previous.event == "follower" and previous.exit_code != 0
     return "retry" if has_failed_before else "to clean up"

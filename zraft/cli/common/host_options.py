@@ -56,6 +56,7 @@ StepTimeout = Annotated[
 
 def where(settings: Config, directory: Path | None) -> str:
     """Return the ``--dir`` option that a suggested command needs to find this node; empty if it needs none."""
+    # While ZRAFT_CONFIG is set, a command without --dir would use that file instead.
     named = directory or (Path(settings.path).parent if os.environ.get("ZRAFT_CONFIG") else None)
     return "" if named is None else f" --dir {shlex.quote(str(named))}"
 
@@ -84,8 +85,9 @@ def start_lines(settings: Config) -> list[str]:
 
 def _unsaved(settings: Config) -> list[str]:
     """Return the environment variables that override the saved file."""
-    found = differences(settings_of(settings), settings_of(load_file_alone(settings.path)))
-    return sorted({given.origin for _, given, _ in found if given.beats_file and given.origin in os.environ})
+    differing = differences(settings_of(settings), settings_of(load_file_alone(settings.path)))
+    # `given` is the setting in effect. Its origin is the name of a variable, if that has set it.
+    return sorted({given.origin for _, given, _ in differing if given.beats_file and given.origin in os.environ})
 
 
 def not_started(settings: Config, directory: Path | None) -> str:
@@ -98,12 +100,14 @@ def not_started(settings: Config, directory: Path | None) -> str:
 def node_keys(settings: Config, *, started: bool) -> dict[str, object]:
     """Return what both commands print with ``--json``."""
     own = settings.nodes[0]
-    return {
+    keys: dict[str, object] = {
         "cluster": settings.cluster.name,
         "cluster_id": f"{settings.cluster_id:016x}",
         "node": own.id,
         "endpoints": {"peer": own.peer, "client": own.client, "events": own.events},
         "directory": str(Path(settings.path).parent),
         "started": started,
-        **({"unsaved_variables": unsaved} if (unsaved := _unsaved(settings)) else {}),
     }
+    if unsaved := _unsaved(settings):
+        keys["unsaved_variables"] = unsaved
+    return keys

@@ -208,7 +208,10 @@ def with_job_flags(command: Callable[..., None]) -> Callable[..., None]:
     options = [each.replace(kind=each.KEYWORD_ONLY) for each in inspect.signature(JobFlags).parameters.values()]
     parameters: list[inspect.Parameter] = []
     for each in inspect.signature(command).parameters.values():
-        parameters += options if each.name == "flags" else [each]
+        if each.name == "flags":
+            parameters += options
+        else:
+            parameters.append(each)
     call.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
     call.__annotations__ = {each.name: each.annotation for each in parameters}
     return call

@@ -2,6 +2,9 @@
 
 The command runs under a guard, a separate process that ends it before the lock can pass to another host. Each renewal
 of the lock's lease extends the guard's deadline.
+
+The main thread sleeps in a `SignalQueue`, which hands it one signal at a time. So other threads wake it by sending it
+SIGCHLD. An exit code of 128 plus a signal's number means that this signal has ended the command, as in a shell.
 """
 
 import logging
@@ -87,7 +90,10 @@ class Guard(NamedTuple):
         return _wait(lock, wait_s, self.signals, partial(_waiting_text, self.client, os.fsencode(name)))
 
     def run(self, lock: Lock, leftovers: Leftovers) -> int:
-        """Run the command while the lock is held; return the exit code."""
+        """Run the command while the lock is held; return the exit code.
+
+        `leftovers` says what to do with processes that the command leaves behind: end them, spare them, or wait.
+        """
         return _exit_code(self.program, _run(self.runner, lock, self.times, self.signals, leftovers))
 
 
@@ -102,7 +108,7 @@ def guarded(command: list[str], config: Config, ttl_s: float, grace_s: float) ->
     lock_log.addHandler(warnings)
     family.become_subreaper()  # If the guard is killed, this process inherits its descendants.
     runner = Runner(command, grace_ms=times.grace_ms)  # Its guard starts now, so that the command can begin at once.
-    signals = SignalQueue(_signals_to_await())  # Before the threads of the client begin.
+    signals = SignalQueue(_signals_to_await())  # This must exist before the client starts its threads.
     try:
         with closing(runner), Client(config) as client:
             yield Guard(client, command[0], runner, times, signals)
@@ -126,17 +132,17 @@ def _not_runnable(program: str) -> int:
 def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue, describe: Callable[[], str]) -> bool:
     """Return whether the lock was acquired in time. A thread waits for it, so that a signal can end this program."""
     given_up = threading.Event()
-    main = threading.get_ident()
+    main_thread = threading.get_ident()
     with _notices(describe) as notices, ThreadPoolExecutor(1, "zraft-lock") as thread:
         joining = thread.submit(_join, lock, wait_s, given_up)
-        joining.add_done_callback(lambda _: signal.pthread_kill(main, signal.SIGCHLD))
+        joining.add_done_callback(lambda _: signal.pthread_kill(main_thread, signal.SIGCHLD))
         while not joining.done():
             if not notices.empty():
                 say(notices.get())
-            got = signals.take()
-            if got is not None and got.number != signal.SIGCHLD:
+            received = signals.take()
+            if received is not None and received.number != signal.SIGCHLD:
                 lock.give_up(given_up)
-                raise typer.Exit(128 + got.number)
+                raise typer.Exit(128 + received.number)
     return joining.result()
 
 
@@ -180,10 +186,12 @@ def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:
     until = inf if wait_s is None else time.monotonic() + wait_s
     while True:
         try:
+            # The lock gets no value. The timeout is the time that is left, or None for no limit.
             return lock.join(b"", None if until == inf else max(0.0, until - time.monotonic()), given_up) is not None
         except ClusterReplaced:
             raise
         except (Unavailable, OutcomeUnknown, SessionExpired):
+            # Only a waiter that has been in the queue before outlasts an outage.
             if not lock.has_joined or time.monotonic() >= until or given_up.is_set():
                 raise
 
@@ -206,13 +214,14 @@ def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, lef
     lease = lock.holder.lease
 
     def extend() -> None:
+        # Called after each renewal: end the command if the lease is lost, or else move the guard's deadline.
         if lease.lost.is_set():
             runner.end()
         else:
             runner.extend(times.until_ms(lease.confirmed_ms, lease.ttl_s))
 
-    # In the group of this process, the command gets the signals of the terminal by itself, and is found
-    # as a descendant.
+    # The command normally stays in the process group of this process, where it gets the terminal's signals directly.
+    # It needs its own group if descendants can be found only by their group, or if the sender of a signal is unknown.
     has_own_group = family.knows_only_groups() or not signals.knows_origins
     until_ms = times.until_ms(lease.confirmed_ms, lease.ttl_s)
     runner.begin_locked(lock.token, until_ms, has_own_group=has_own_group, leftovers=leftovers)
@@ -230,7 +239,7 @@ def _exit_code(program: str, result: Result) -> int:
     if result.how == "lost":
         say(f"the lock was lost, so {program} was ended")
         return LOST
-    if not result.how:
+    if not result.how:  # The guard has not reported how the command ended.
         kill_all_descendants()
         say(f"the guard of {program} was killed or did not act, so {program} was ended")
         return FAILED

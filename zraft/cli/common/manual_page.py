@@ -74,4 +74,5 @@ def _target(link: str) -> str:
     found = re.fullmatch(r"(?:\.\./\w+/)?([\w-]+)\.md(#.*)?", link)
     if found is None:
         return link
-    return f"zraft help {found[1]}, {found[2]}" if found[2] else f"zraft help {found[1]}"
+    topic, anchor = found.groups()
+    return f"zraft help {topic}, {anchor}" if anchor else f"zraft help {topic}"

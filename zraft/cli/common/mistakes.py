@@ -62,12 +62,14 @@ def _unknown_command(context: Any, arguments: Sequence[str]) -> ConfigError:
     """Return the error for a command that does not exist in the group of `context`."""
     path = context.command_path
     group = context.command
+    # The path is "zraft" and the names of the groups, so the unknown word is the next one after those names.
     word = [each for each in arguments if each != "--"][len(path.split()) - 1]
     known = group.list_commands(context)
     subcommands = {
         name: group.get_command(context, name).list_commands(context) for name in _OFTEN_LEFT_OUT if name in known
     }
     options = [name for each in group.get_params(context) for name in each.opts if name.startswith("--")]
+    # The user may also have meant an option, as in `zraft version`. This maps each bare word to its real spelling.
     spellings = {name.removeprefix("--"): name for name in options} | {name: name for name in known}
     found = _similar(word, list(spellings), subcommands)
     hint = f"; did you mean: {path} {spellings.get(found, found)}" if found else ""
@@ -123,10 +125,11 @@ def _is_typo(word: str, name: str) -> bool:
     prefix_length = len(common_prefix(word, name))
     word_rest = word[prefix_length:]
     name_rest = name[prefix_length:]
-    is_one_letter_off = name_rest in (word_rest[1:], word_rest[:2][::-1] + word_rest[2:]) or name_rest[1:] in (
-        word_rest,
-        word_rest[1:],
-    )
+    has_extra_letter = name_rest == word_rest[1:]
+    has_swapped_letters = name_rest == word_rest[:2][::-1] + word_rest[2:]
+    lacks_letter = name_rest[1:] == word_rest
+    has_wrong_letter = name_rest[1:] == word_rest[1:]
+    is_one_letter_off = has_extra_letter or has_swapped_letters or lacks_letter or has_wrong_letter
     return is_one_letter_off or difflib.SequenceMatcher(None, word, name).ratio() > _ALIKE_ABOVE
 
 
@@ -143,7 +146,8 @@ def usage_error(error: Any, arguments: Sequence[str]) -> ConfigError:
         hint = _hook_flag(context, option) or _moved_option(context, arguments) or _as_value(context, option, arguments)
         if not hint and (similar := _similar_option(option, error.possibilities or ())):
             hint = f"did you mean {similar}"
-        text += f"; {hint}" if hint else ""
+        if hint:
+            text += f"; {hint}"
     for pattern, replacement in _WORDINGS:
         text = re.sub(pattern, replacement, text)
     if context is not None and (hint := _forgotten_dashes(context, arguments)):
@@ -183,12 +187,14 @@ def _moved_option(context: Any, arguments: Sequence[str]) -> str:
     before = arguments[: len(path)]
     rest = arguments[len(path) :]
     commands = context.command.list_commands(context)
+    # The aliases within this group count as its commands.
     commands = [*commands, *(alias.split()[-1] for alias in ALIASES if alias.split()[:-1] == path)]
-    at = next((number for number, word in enumerate(rest) if word in commands), None)
-    if at is None:
+    command_at = next((number for number, word in enumerate(rest) if word in commands), None)
+    if command_at is None:
         return ""
-    end = rest.index("--") if "--" in rest else len(rest)
-    return f"options go after the command: {_typed([*before, *rest[at:end], *rest[:at], *rest[end:]])}"
+    options_end = rest.index("--") if "--" in rest else len(rest)
+    reordered = [*before, *rest[command_at:options_end], *rest[:command_at], *rest[options_end:]]
+    return f"options go after the command: {_typed(reordered)}"
 
 
 def _as_value(context: Any, option: str, arguments: Sequence[str]) -> str:
@@ -196,12 +202,14 @@ def _as_value(context: Any, option: str, arguments: Sequence[str]) -> str:
     depth = len(context.command_path.split()) - 1
     before = arguments[:depth]
     words = list(arguments[depth:])
+    # Only a word with a single dash can be a value.
     at = next((number for number, word in enumerate(words) if word.startswith(option) and option[1:2] != "-"), None)
     usage = context.command.collect_usage_pieces(context)
     if at is None or "--" in words or JOB_USAGE in usage or hasattr(context.command, "list_commands"):
         return ""
     if any("CMD" in piece for piece in usage):  # After --, the option itself could be run.
         return "if it belongs to your command, put -- before that command"
+    # Try -- directly before the value, and then the value at the end of the line, after --.
     for tried in ([*words[:at], "--", *words[at:]], [*words[:at], *words[at + 1 :], "--", words[at]]):
         if _is_complete(context, tried):
             return f"-- goes before a value with a dash: {_typed([*before, *tried])}"
@@ -217,6 +225,8 @@ def _forgotten_dashes(context: Any, arguments: Sequence[str]) -> str:
     if not job:
         return ""
     options = {name for each in command.params for name in each.opts if name.startswith("-")}
+    # The corrected line is suggested only if it is certain: no word of the job is also an option of zraft, the first
+    # word cannot be an argument such as the token of `zraft join`, and it names a program.
     is_ambiguous = any(word.partition("=")[0] in options for word in job)
     may_have_token = any(each.param_type_name == "argument" for each in command.params)
     if is_ambiguous or may_have_token or not which(job[0]):
@@ -241,7 +251,7 @@ def _is_complete(context: Any, words: list[str]) -> bool:
     try:
         context.command.make_context(context.info_name, [*words], parent=context.parent, help_option_names=[])
     except Exception as error:
-        if not hasattr(error, "format_message"):
+        if not hasattr(error, "format_message"):  # Only typer's usage errors have it.
             raise
         return False
     return True

@@ -3,6 +3,8 @@
 A command uses the cluster of the run directory by default. But a *checkout* of zraft's repository has a second one,
 that of ``config/cluster.yaml``, which its Procfile starts. And the user may be in a subdirectory of the directory that
 has the cluster.
+
+Two functions return that configuration in a list of one or none, so that callers can simply loop over it.
 """
 
 import os
@@ -85,6 +87,7 @@ def start_command(settings: Config) -> str:
     if is_default or is_client_file or not os.path.isfile(settings.path):
         return "zraft cluster up"
     file = Path(settings.path)
+    # The supervisor's lock file beside the configuration shows that this is a run directory.
     if file.name == FILE and os.path.exists(file.with_name(LOCK)):
         return f"zraft cluster up --dir {quote(str(file.parent))}"
     return f"zraft cluster up --config {quote(settings.path)}"
@@ -94,6 +97,7 @@ def _runs_here(settings: Config) -> bool:
     """Return whether a process listens for the supervisor, or for a node that only this host can reach."""
     from zraft.supervisor.control import listens  # noqa: PLC0415 - most commands need no supervisor
 
+    # `is_private` selects the endpoints that only this host can reach.
     return any(map(listens, (settings.supervisor.control, *filter(is_private, (n.client for n in settings.nodes)))))
 
 

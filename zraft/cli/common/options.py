@@ -20,7 +20,7 @@ TWO_CLUSTERS = "--dir and --config name two clusters; give one of them"
 
 
 def _note_directory(context: typer.Context, directory: str | None) -> None:
-    """Keep the value of ``--dir`` for `_file_or_directory`."""
+    """Keep the value of ``--dir`` for `_file_or_directory`. The option is eager, so typer handles it first."""
     context.meta["zraft.dir"] = directory
 
 

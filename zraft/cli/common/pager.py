@@ -41,6 +41,7 @@ def _run(pager: str, text: str) -> int:
     interrupts: list[int] = []
     before = signal.signal(signal.SIGINT, lambda number, _: interrupts.append(number))
     try:
+        # The trap keeps the shell alive at Ctrl-C, and -R lets less show colours.
         done = subprocess.run(  # noqa: S603 - POSIX defines PAGER as a line for the shell
             ["/bin/sh", "-c", f"trap : INT; {pager}"],
             input=text.encode(sys.stdout.encoding, "backslashreplace"),

@@ -41,6 +41,7 @@ class _Line(msgspec.Struct):
     at_ms: int
     event: Event
     past: bool = False
+    """Whether the event had happened before the monitor began to listen."""
 
 
 _encode = msgspec.json.Encoder(enc_hook=repr).encode
@@ -104,6 +105,7 @@ def read(path: Path) -> tuple[str, list[NodeId], list[Arrival]]:
     except (msgspec.MsgspecError, ValueError) as error:
         raise ConfigError(f"{name}: not a recording of zraft monitor --record") from error
     found = []
+    # The last item is what follows the last newline: nothing, or a line that was cut.
     for number, line in enumerate(lines[1:-1], 2):
         try:
             one = _read_line(line)
@@ -117,6 +119,9 @@ class Player:
     """Delivers recorded events to the screen, at the speed at which they arrived, or faster; a `ScreenFeed`.
 
     `arrivals` are earliest first. `skips_pauses` cuts long times without any event, as in the events of a whole night.
+
+    There are two clocks. The *recorded time* is that of the events. It was `_at_ms` at the real time `_since`, and runs
+    `speed` times as fast as real time from there, unless the player is frozen or at its end.
     """
 
     def __init__(self, arrivals: Sequence[Arrival], *, speed: float = 1.0, skips_pauses: bool = False) -> None:
@@ -145,7 +150,10 @@ class Player:
         return self._next == len(self._arrivals)
 
     def now(self) -> tuple[float, int]:
-        """Return the recorded time that has been reached."""
+        """Return the recorded time that has been reached, twice: as the monotonic time and as the wall clock.
+
+        It never passes the next event that is still to be delivered.
+        """
         passed_ms = 0.0 if self._frozen or self.is_over else (time.monotonic() * 1_000 - self._since) * self._speed
         at_ms = self._at_ms + passed_ms
         if not self.is_over:

@@ -2,6 +2,10 @@
 
 A removed member may still run the job, or its follower hook may have failed to stop a service. So the user is warned
 whenever a removal could lead to two instances of the job.
+
+The node that runs the job holds the *script lease*, and is called the lease holder. It normally ends the job at the
+lease's deadline, even if it is partitioned. But after ``zraft hooks pause`` the lease is *unbounded*: it has no
+deadline, so the job ends only if its node learns of the removal.
 """
 
 import os
@@ -33,15 +37,19 @@ def confirm(
     config: Config,
     members: Members,
     nodes: Collection[NodeId],
-    of_quorum: str = "",
+    caller_warning: str = "",
     *,
     yes: bool,
     is_later: bool = False,
 ) -> tuple[str, Callable[[], None]]:
     """Ask the user at most once whether to remove `nodes`; raise `ConfigError` if the user declines.
 
-    There is a question if the job may keep running on one of them, or if the caller has a warning, `of_quorum`. Return
-    the line to print after the removal, and a function that waits until the job has ended on a removed node.
+    There is a question if the job may keep running on one of them, or if there is a `caller_warning`, such as that the
+    cluster will tolerate fewer failures. `yes` is the option ``--yes``. `is_later` says that the removal happens only
+    when a replacement has caught up, so a node that answers now may be unreachable by then.
+
+    Return two things for the time after the removal: a warning to print, or an empty text, and a function that waits
+    until the job has ended on a removed node.
     """
     config, statuses = ask_all(config)
     if members.leader in statuses and statuses[members.leader] is None:
@@ -49,14 +57,19 @@ def confirm(
     for node in nodes:
         if note := removal_note(statuses.get(node)):
             print_note(note)
+    # For each node to remove, whether it answers the leader.
     answering = {each.node: each.answers for each in members.members if each.node in nodes}
-    lease = unbounded_lease(statuses, answering)
+    lease = unbounded_lease(statuses, answering)  # None unless one of those nodes holds an unbounded lease.
     holder = statuses.get(lease.node or "") if lease else None
-    overlap = overlap_warning(lease, answers=holder is not None and answering[holder.node], is_later=is_later)
-    if warning := overlap or awaited_holder_warning(statuses, answering):
-        confirm_host_is_off("; ".join(filter(None, (warning, of_quorum))), yes=yes)
-        return "", lambda: None
-    return confirm_removal(of_quorum, yes=yes) if of_quorum else "", partial(_await_end, config, holder)
+    holder_answers = holder is not None and answering[holder.node]
+    job_warning = overlap_warning(lease, answers=holder_answers, is_later=is_later)
+    if not job_warning:  # The job may also be waiting for the power-off of one of those nodes.
+        job_warning = awaited_holder_warning(statuses, answering)
+    if job_warning:
+        confirm_host_is_off("; ".join(filter(None, (job_warning, caller_warning))), yes=yes)
+        return "", lambda: None  # That host is off, so there is nothing to wait for.
+    later_warning = confirm_removal(caller_warning, yes=yes) if caller_warning else ""
+    return later_warning, partial(_await_end, config, holder)
 
 
 def _await_end(config: Config, holder: Status | None) -> None:
@@ -64,8 +77,9 @@ def _await_end(config: Config, holder: Status | None) -> None:
     if holder is None:
         return
     node = holder.node
-    ends_s = holder.host_loss.pause_ms / 1_000 if holder.host_loss else 0
-    until = monotonic() + _LEARNS_WITHIN_S + ends_s
+    # The job gets as long to end as it would pause after the loss of its host.
+    ending_s = holder.host_loss.pause_ms / 1_000 if holder.host_loss else 0
+    until = monotonic() + _LEARNS_WITHIN_S + ending_s
     while not has_ended_script(ask_statuses(config, [node])[node]):
         if monotonic() >= until:
             print_note(f"the job may still run on {node}; stop that node before zraft hooks resume")
@@ -82,7 +96,9 @@ class MemberCleanups:
     def __init__(self, config: Config, nodes: Collection[NodeId]) -> None:
         self._config, self._statuses = ask_all(config, settings=True)
         self._reports = pending_cleanups.settings_by_node(self._config, self._statuses, nodes)
+        """The settings of each node to remove, which name its hooks and its data directory."""
         self._warned: set[NodeId] = set()
+        """The nodes of which the user has been warned."""
 
     def warn_before(self, *, yes: bool) -> str:
         """Warn of each pending cleanup; return what to add to the question, if the user can be asked."""
@@ -96,6 +112,7 @@ class MemberCleanups:
         return "After the removal, zraft no longer reports that service" if self._warned and is_asked else ""
 
     def _pending(self, node: NodeId) -> list[PendingCleanup]:
+        """Return the pending cleanups of a node: from its status, or from its data here if it does not answer."""
         report = self._reports[node]
         status = self._statuses.get(node)
         if status is None and os.path.isdir(pending_cleanups.data_directory(node, report)):
@@ -105,8 +122,10 @@ class MemberCleanups:
     def warn_after(self) -> None:
         """Wait until a removed member that had the job has run its cleanup, and warn if that has not succeeded."""
         for node, report in self._reports.items():
-            had_job = is_involved(self._statuses.get(node)) and node not in self._warned
-            if not had_job or not pending_cleanups.cleanup_hook(report):
+            # The status is from before the removal. A node is "involved" if it held the script lease or was cleaning
+            # up.
+            needs_check = is_involved(self._statuses.get(node)) and node not in self._warned
+            if not needs_check or not pending_cleanups.cleanup_hook(report):
                 continue
             within_s = _LEARNS_WITHIN_S + pending_cleanups.cleanup_s(report)
             status = pending_cleanups.status_after(self._config, node, pending_cleanups.is_giving_job_up, within_s)

@@ -53,6 +53,7 @@ class Screen:
     def __enter__(self) -> Self:
         """Switch to the alternate screen."""
         self._keyboard = sys.stdin.fileno() if sys.stdin is not None and sys.stdin.isatty() else None
+        # The settings of the terminal, for `_restore`.
         self._before = None if self._keyboard is None else termios.tcgetattr(self._keyboard)
         self._restorer = _Restorer(self._restore)
         self._take_over()
@@ -103,11 +104,12 @@ class Screen:
         Lines that are shown already are not sent again, so that a slow connection can follow.
         """
         old_size, shown = self._shown
-        before = shown if len(shown) == len(frame) and old_size == self.size else [None] * len(frame)
+        # After a change of size, no old line can stay. None differs from every line, so all are sent.
+        old_lines = shown if len(shown) == len(frame) and old_size == self.size else [None] * len(frame)
         # What follows the cursor is cleared before the text: after a full line, the cursor still stands on
         # its last character.
         erasers = [_CLEAR_LINE] * (len(frame) - 1) + [_CLEAR_BELOW]
-        rows = ["" if old == new else each + new for old, new, each in zip(before, frame, erasers, strict=True)]
+        rows = ["" if old == new else eraser + new for old, new, eraser in zip(old_lines, frame, erasers, strict=True)]
         self._write(_HOME + "\r\n".join(rows))
         self._shown = self.size, list(frame)
 
@@ -149,7 +151,7 @@ class _Restorer:
         """
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGTSTP, signal.SIGTTOU, signal.SIGQUIT):
             signal.signal(number, signal.SIG_IGN)
-        if not os.read(reader, 1):
+        if not os.read(reader, 1):  # The pipe has closed without the byte that `close` sends.
             restore()
 
     def close(self) -> None:

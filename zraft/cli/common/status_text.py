@@ -1,4 +1,13 @@
-"""The status of nodes as text, for ``zraft status`` and ``zraft monitor``."""
+"""The status of nodes as text, for ``zraft status`` and ``zraft monitor``.
+
+Some terms:
+
+* The *verdict* is the summary of the cluster's health, with advice, that stands above the table.
+* The *script lease* is the right to run the job. A status has it in the field `office`. Its node is the lease *holder*.
+* In a *split brain*, a recovered or restored cluster and the original one both have a leader. The nodes of each form a
+  *side*.
+* A node *stays out* if it runs, but takes no part in the cluster, for example as an old member after a recovery.
+"""
 
 from collections.abc import Iterable, Mapping
 
@@ -88,6 +97,8 @@ def table(
     """
     is_brief = verdict is not None and not wide
     knows_partition = is_brief and verdict is not None and BY_INJECTION in verdict.advice
+    # Whether a node was removed is judged by all nodes. In a split brain only its own word counts, since the sides have
+    # different members.
     is_split = bool(split_brain(answers))
     statuses = {
         name: _with_removal(answer, [answer] if is_split else answers.values()) for name, answer in answers.items()
@@ -96,6 +107,7 @@ def table(
     rows = [
         _line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in statuses.items()
     ]
+    # The warnings. Each text is printed once, with all of its nodes, unless the verdict has said it already.
     warnings_by_node = {
         name: [*warnings_of(answer, answers), *_output_warning(answer)] for name, answer in answers.items() if answer
     }
@@ -109,21 +121,25 @@ def table(
         for text, names in drift.by_text(warnings_by_node).items()
         if not (knows_partition and text.startswith(_INJECTED_PARTITION))
     ]
+    # The lines on the job: priorities, floating IPs, command, restarts, script lease, and the expected failover.
     lease = newest_lease(answers)
     job_lines = _fitness_lines(conditions_of(answers.values())) + [*map(one_line, addresses.describe(answers.values()))]
     for each in filter(None, answers.values()):
         command, pid = job_of(each)
         if command and (pid or each.role == "leader"):
-            job_lines.append(f"Job:   {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
+            process = f" (pid {pid} on {each.node})" if pid else ""
+            job_lines.append(f"Job:   {command}{process}")
     for each in filter(None, answers.values()):
         if each.script and each.script.restarts and each.condition and each.condition.is_holder:
             job_lines.append(f"Job on {each.node}: {_restarts_text(each.script)}")
-    job_lines += [] if lease is None or is_brief else lease_lines(lease, answers, wide=wide)
+    if lease is not None and not is_brief:
+        job_lines += lease_lines(lease, answers, wide=wide)
     with_job = [each for each in answers.values() if each is not None and each.host_loss is not None]
     likely_holder = max(with_job, key=lambda each: each.role == "leader", default=None)
     loss = predicted_host_loss(likely_holder, all_answers or answers)
     if loss is not None and host_loss_line.is_worth_a_line(config):
         job_lines.append(host_loss_line.describe(loss))
+    # The columns of the table.
     left_out = [] if wide else [*_WIDE]
     if not hosts:
         left_out.append("HOST")
@@ -167,7 +183,10 @@ def predicted_host_loss(status: Status | None, answers: Answers) -> HostLoss | N
 
 def job_of(status: Status | None) -> tuple[str | None, int | None]:
     """Return the command and the pid of a node's job; both are None without a job or access to the settings."""
-    if status is None or not status.has_script or not (report := drift.reports({"": status}).get("")):
+    if status is None or not status.has_script:
+        return None, None
+    report = drift.reports({"": status}).get("")  # It takes statuses by name, and the name does not matter here.
+    if not report:
         return None, None
     return command_text(Script.parse(report.settings["hooks.leader.run"].value)), report.script_pid
 
@@ -177,7 +196,9 @@ def _fitness_lines(conditions: Mapping[str, Condition]) -> list[str]:
     priorities = ", ".join(f"{name} {each.priority}" for name, each in conditions.items())
     drained = " ".join(name for name, each in conditions.items() if each.is_drained)
     lines = [f"Priority: {priorities}"] if priorities_differ(conditions) else []
-    return lines + ([f"Drained: {drained}"] if drained else [])
+    if drained:
+        lines.append(f"Drained: {drained}")
+    return lines
 
 
 def warnings_of(status: Status, answers: Answers) -> list[str]:
@@ -198,18 +219,20 @@ def _output_warning(status: Status) -> list[str]:
 
 def _warnings_in_verdict(verdict: Verdict, answers: Answers) -> set[tuple[str, str]]:
     """Return the warnings on failed follower hooks that would repeat the verdict, each with its node."""
-    told = {
-        (name, failed_hook_warning("follower", own.follower_failure))
-        for name, own in conditions_of(answers.values()).items()
-        if (trouble := trouble_of(own)) and for_display(trouble) in verdict.advice
+    # The verdict may quote the trouble of any node in its advice.
+    quoted = {
+        (name, failed_hook_warning("follower", condition.follower_failure))
+        for name, condition in conditions_of(answers.values()).items()
+        if (trouble := trouble_of(condition)) and for_display(trouble) in verdict.advice
     }
+    # If failed follower hooks hold up the job, the verdict explains the first one. The same texts of the others go too.
     nodes = failed_followers(job_state(answers))
     first = answers.get(nodes[0]) if nodes else None
     if first is None or first.condition is None:
-        return told
-    own = first.condition
-    texts = [failed_hook_warning("follower", own.follower_failure), repair_warning(own.to_repair)]
-    return told | {(name, text) for name in nodes for text in (*texts, *_output_warning(first))}
+        return quoted
+    condition = first.condition
+    texts = [failed_hook_warning("follower", condition.follower_failure), repair_warning(condition.to_repair)]
+    return quoted | {(name, text) for name in nodes for text in (*texts, *_output_warning(first))}
 
 
 def _secret_lines(answers: Answers) -> list[str]:
@@ -224,6 +247,7 @@ def _secret_lines(answers: Answers) -> list[str]:
 
 
 def _secrets_text(status: Status) -> str:
+    """Return the fingerprint of the secret that a node uses, and those of the others that it accepts."""
     first, *others = [*map(one_line, status.secrets)] or [_PLAIN]
     return f"{first}, also accepted: {' '.join(others)}" if others else first
 
@@ -267,12 +291,13 @@ def lease_lines(lease: LeaseView, answers: Answers, *, wide: bool = True) -> lis
 
 def _may_have_script(answers: Answers) -> bool:
     """Return whether some node has a job, or runs a version that is too old to report that."""
+    # An older version reports None.
     return any(each.has_script is not False for each in answers.values() if each is not None)
 
 
 def block(status: Status) -> list[str]:
     """Return the state of one node and its newest log entries; ``*`` marks those that are committed and applied."""
-    facts = {
+    fields = {
         "healthy": "yes" if status.healthy else "no",
         "state": STAYS_OUT if status.stays_out else role_word(status.role),
         "term": str(status.term),
@@ -286,41 +311,49 @@ def block(status: Status) -> list[str]:
         ),
     }
     if status.host:
-        facts["host"] = status.host
+        fields["host"] = status.host
     if status.slowness:
-        facts["slow"] = status.slowness
+        fields["slow"] = status.slowness
     if status.unconnected:
-        facts["not connected to"] = " ".join(status.unconnected)
+        fields["not connected to"] = " ".join(status.unconnected)
     if use := StoreUse.of([status]):
-        facts["store"] = str(use)
+        fields["store"] = str(use)
     if status.machines:
-        facts["state machines"] = ", ".join(machine_texts([status]))
+        fields["state machines"] = ", ".join(machine_texts([status]))
     if status.secrets:
-        facts["secret"] = _secrets_text(status)
+        fields["secret"] = _secrets_text(status)
     if status.script is not None:
-        facts["job"] = _run_text(status.script, is_holder=is_holder(status))
+        fields["job"] = _run_text(status.script, is_holder=is_holder(status))
     command, pid = job_of(status)
     pid_text = f" (pid {pid})" if pid else ""
-    facts |= {"command": command + pid_text} if command else {}
+    if command:
+        fields["command"] = command + pid_text
     if status.floating_ips:
-        facts["floating IP"] = ", ".join(
+        fields["floating IP"] = ", ".join(
             f"{x.address} ({'here' if x.is_here else 'not here'})" for x in status.floating_ips
         )
     if status.condition is not None and status.condition.priority != 1:
-        facts["priority"] = str(status.condition.priority)
+        fields["priority"] = str(status.condition.priority)
     if status.condition is not None and (rank := rank_of(status.condition)) is not Rank.FIT:
-        facts["fitness"] = f"{rank_word(rank)}: {for_display(why_not_fit(status.condition))}"
-    width = max(map(len, facts))
-    lines = [f"{status.node} {status.endpoint}", *(f"  {name:<{width}}  {value}" for name, value in facts.items())]
+        fields["fitness"] = f"{rank_word(rank)}: {for_display(why_not_fit(status.condition))}"
+    width = max(map(len, fields))
+    lines = [f"{status.node} {status.endpoint}", *(f"  {name:<{width}}  {value}" for name, value in fields.items())]
     lines += [f"  warning: {for_display(warning)}" for warning in (*status.warnings, *_output_warning(status))]
+    lines += _log_lines(status)
+    return [one_line(line) for line in lines]
+
+
+def _log_lines(status: Status) -> list[str]:
+    """Return a title and a line for each log entry in a status; nothing if it has none."""
+    lines = []
     if status.log:
         lines.append("  log, newest first (* committed and applied)")
-    size = max((len(f"{entry.index}@{entry.term}") for entry in status.log), default=0)
+    name_width = max((len(f"{entry.index}@{entry.term}") for entry in status.log), default=0)
     for entry in status.log:
         name = f"{entry.index}@{entry.term}"
         kind, text = entry_for_display(entry.kind, entry.text)
-        lines.append(f"  {'*' if entry.committed else ' '} {name:<{size}}  {kind:<10}  {text}")
-    return [one_line(line) for line in lines]
+        lines.append(f"  {'*' if entry.committed else ' '} {name:<{name_width}}  {kind:<10}  {text}")
+    return lines
 
 
 def _restarts_text(run: ScriptRun) -> str:
@@ -343,8 +376,10 @@ def _run_text(run: ScriptRun, *, is_holder: bool) -> str:
     state = _run_state_text(run, is_holder=is_holder)
     if run.finishing is not None:
         state += f", finishing before {cause_text(run.finishing.cause)}: {progress_text(run.finishing)}"
-    state += f", not ready: {for_display(run.why_not_ready)}" if run.why_not_ready not in ("", run.ending) else ""
-    state += f", {_restarts_text(run)}" if run.restarts else ""
+    if run.why_not_ready not in ("", run.ending):
+        state += f", not ready: {for_display(run.why_not_ready)}"
+    if run.restarts:
+        state += f", {_restarts_text(run)}"
     output = f": {run.output}" if run.output else ""
     return f"{state} (term {run.term}, {duration(run.ago_ms / 1_000)} ago){output}"
 
@@ -352,7 +387,8 @@ def _run_text(run: ScriptRun, *, is_holder: bool) -> str:
 def _line(name: str, endpoint: str, answer: Status | None, host: str | None) -> Line:
     """Return a node's row, with a cell for each of `_HEADERS`."""
     if answer is None:
-        return Line((name, endpoint, *("-" for _ in _HEADERS[2:9]), "no", "-", "-", text_or_dash(host)), "down")
+        unknown = ("-" for _ in _HEADERS[2:9])  # From ROLE to LAST.
+        return Line((name, endpoint, *unknown, "no", "-", "-", text_or_dash(host)), "down")
     cells = (
         name,
         endpoint,

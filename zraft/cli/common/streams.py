@@ -41,9 +41,9 @@ def prepare() -> WholeOutput:
         try:
             os.fstat(descriptor)
         except OSError:  # It was closed at the start, so the first socket or file would get its number.
-            os.open(os.devnull, os.O_RDWR)
+            os.open(os.devnull, os.O_RDWR)  # This takes the lowest free number, which is that one.
     output = WholeOutput(1, "w", closefd=False)
-    if sys.stdout is sys.__stdout__:
+    if sys.stdout is sys.__stdout__:  # A stream that the caller has replaced stays as it is.
         is_unbuffered = getattr(sys.stdout, "write_through", False)
         sys.stdout = io.TextIOWrapper(
             output if is_unbuffered else io.BufferedWriter(output),
@@ -62,11 +62,13 @@ def prepare() -> WholeOutput:
 def say(text: str) -> None:
     """Print the lines of a message to standard error."""
     with suppress(OSError):  # If standard error cannot be written, the exit code still tells what happened.
-        level = journal.with_level("ERROR", "").rstrip() if text and journal.is_journal(2) else ""
+        # If standard error is systemd's journal, each line begins with the prefix that marks it as an error.
+        level_prefix = journal.with_level("ERROR", "").rstrip() if text and journal.is_journal(2) else ""
         for line in filter(None, text.split("\n")):
+            # Give up if descriptor 2, standard error, does not become writable in time.
             if reader_wait_s is not None and not select.select([], [2], [], reader_wait_s)[1]:
                 return
-            print(level, _message(f"zraft: {line}"), sep="", file=sys.stderr)
+            print(level_prefix, _message(f"zraft: {line}"), sep="", file=sys.stderr)
 
 
 def print_note(text: str) -> None:

@@ -2,6 +2,17 @@
 
 The order is ``--config``, ZRAFT_CONFIG, the run directory, and ``config/cluster.yaml`` in a checkout of the repository.
 ZRAFT_DISCOVERY_DNS comes before the last two, and needs no file. A parameter `option` is the value of ``--config``.
+
+The *run directory*, ``.zraft`` or ZRAFT_DIR, is where ``zraft cluster up`` keeps a cluster. `CHECKOUT` is the path
+``config/cluster.yaml``.
+
+The loaders differ in how much they do:
+
+* `load_config` only reads the file.
+* `client_config` adds the members that this host has recorded, and falls back to the checkout's cluster if only that
+  one runs.
+* `find_config` also finds the members of a cluster with DNS discovery. `config_to_change` adds a note to that.
+* `config_to_check` is for commands that check the file, and `find_coming` for those that wait for a cluster.
 """
 
 import functools
@@ -90,6 +101,7 @@ def load_config(
 
 def config_to_check(option: Path | None) -> Config:
     """Load the file that `client_config` chooses, but strictly and as it is written."""
+    # There is a choice only if no cluster is named, and both the run directory and the checkout have a file.
     has_choice = not is_named(option) and not _has_no_file(option) and all(map(os.path.exists, places(option)))
     if not has_choice:
         return load_config(option)
@@ -97,10 +109,10 @@ def config_to_check(option: Path | None) -> Config:
     own = config.load(path, on_unknown=lambda _: None)
     if CHECKOUT.samefile(path) or is_answering(with_members(own)):
         return load_config(path)
-    others = other_cluster(own)
-    if not others:
+    checkout_configs = other_cluster(own)
+    if not checkout_configs:
         print_note(f"using {path}, because {CHECKOUT} is invalid. To see why, add: --config {CHECKOUT}")
-    elif is_answering(others[0]):
+    elif is_answering(checkout_configs[0]):
         note_checkout(path)
         path = CHECKOUT
     return load_config(path)
@@ -130,6 +142,7 @@ def find_coming(option: str | Path | None) -> Config | None:
     if _has_no_file(option):
         return client_config(option)
     candidates = places(option)
+    # `STANDARD` is "-", for standard input, which always exists.
     existing = next((path for path in candidates if path == STANDARD or not is_missing(path)), None)
     if existing is None:
         return None
@@ -159,7 +172,7 @@ def client_config(option: str | Path | None, *, strict: bool = False) -> Config:
         return load_file(None, strict=strict)
     path = find_path(option)
     found = with_members(load_file(path, strict=strict, text=read_text(path, "the configuration", once=True)))
-    use_own_nodes(found)
+    use_own_nodes(found)  # This process then reaches the nodes of this host at their listen addresses.
     if is_named(option) or path == CHECKOUT or not CHECKOUT.exists() or is_answering(found):
         return found
     try:
@@ -184,6 +197,7 @@ def unanswered(config: Config, node: str | None = None) -> Unavailable:
     who = f"no node of {config.cluster.name} answers" if node is None else f"{node} does not answer"
     if config.discovery.dns is not None:
         return Unavailable(f"{who} at {config.source}; see zraft member list, and the logs of the nodes")
+    # There is special advice if the sockets were moved to /tmp, and this process does not see them there.
     advice = describe_unseen(each.client for each in config.nodes)
     advice = advice or "start the cluster with zraft cluster up, or see zraft cluster status"
     return Unavailable(f"{who} ({config.path}); {advice}")
@@ -205,7 +219,7 @@ def listed_node(settings: Config, option: Path | None, node: str | None) -> str:
     known = [each.id for each in settings.nodes]
     if not known:
         raise ConfigError("--id: nodes that are found by discovery.dns choose their ids themselves; leave it out")
-    path = settings.path and find_path(option)
+    path = settings.path and find_path(option)  # For the messages; empty if there is no file.
     if node is None and len(known) > 1:
         raise ConfigError(f"Missing option '--id': the nodes of {path} are {', '.join(known)}")
     if node is not None and node not in known:

@@ -21,6 +21,7 @@ _CODES = {
     "down": "\x1b[31m",
     "past": "\x1b[2m",
     "chosen": "\x1b[7m",
+    # For log entries in the monitor: "hollow" is coloured text, and "filled" has the colour as its background.
     **{f"hollow {at}": f"\x1b[{code}m" for at, code in enumerate(_TERM_COLOURS)},
     **{f"filled {at}": f"\x1b[7;{code}m" for at, code in enumerate(_TERM_COLOURS)},
 }
@@ -48,9 +49,13 @@ def grid(
 ) -> list[str]:
     """Return the lines of a table, at most `width` columns wide if `width` is given."""
     longest = CELL_MAX if width is None else _CELL_NARROW_MAX
-    shown = (lambda cell: fit(one_line(cell), longest)) if cuts_cells else one_line
+
+    def shown(cell: str) -> str:
+        return fit(one_line(cell), longest) if cuts_cells else one_line(cell)
+
     cells = [tuple(headers), *(tuple(map(shown, row.cells)) for row in rows)]
     widths = [max(len(row[column]) for row in cells) for column in range(len(headers))]
+    # Two blanks separate the columns, or one if the table would be too wide with two.
     gap = "  " if width is None or sum(widths) + 2 * (len(widths) - 1) <= width else " "
     styles = ["header", *(row.style for row in rows)]
     return [

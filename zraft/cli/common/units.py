@@ -25,7 +25,11 @@ After=docker.service supervisor.service supervisord.service dbus.service polkit.
 
 
 def job_fields(config: Config) -> dict[str, object]:
-    """Return the parts of a node's unit that depend on its job."""
+    """Return the parts of a node's unit that depend on its job.
+
+    They fill the placeholders of the unit's text. The stop timeout allows for an election, for the hooks that run at a
+    shutdown, and for one more grace period. The stop order matters only if the user has a follower or stop hook.
+    """
     stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
     job = Job.of(config.hooks)
     has_own_cleanup = bundled.is_own(job.follower) or bundled.is_own(job.stop)

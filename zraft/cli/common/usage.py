@@ -59,7 +59,8 @@ class JobCommand(Command):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the words before ``--``, and keep the others for `after_dashes`."""
         at = args.index("--") if "--" in args else len(args)
-        ctx.meta[__name__] = args[at + 1 :] if args[at:] else None
+        has_dashes = at < len(args)
+        ctx.meta[__name__] = args[at + 1 :] if has_dashes else None  # Under a key that only this module uses.
         return super().parse_args(ctx, args[:at])
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
@@ -131,11 +132,14 @@ def _in_usage(argument: Any) -> str:
 
 
 def _argument_row(argument: Any) -> tuple[str, str]:
+    """Return the two columns of the help for an argument: its name, and its description."""
     default = "" if argument.default in (None, "") else f"[default: {argument.default}]"
-    return argument.metavar, f"{argument.help or ''}  {'[required]' if argument.required else default}".strip()
+    remark = "[required]" if argument.required else default
+    return argument.metavar, f"{argument.help or ''}  {remark}".strip()
 
 
 def _option_row(option: Any, context: Any) -> tuple[str, str]:
+    """Return the two columns of the help for an option: its names, and its description."""
     names, text = option.get_help_record(context)
     text = re.sub(rf"(\d+)<=x<={NUMBER_MAX}", r"x>=\1", text)  # Nobody comes near that limit.
     return names, text.replace("\\[", "[")  # Typer 0.15 escapes it for rich, also in plain help.

@@ -56,6 +56,7 @@ class RunSchedule(Generic[News]):
         self._wanted: News | None = None
         """The latest news, until the command has succeeded for it."""
         self._pause_ms = RETRY_LOWER_MS
+        """The pause after the next failure."""
 
     def changed(self, news: News, now_ms: float) -> None:
         """Schedule a run for this news, instead of an earlier run that has not started."""
@@ -77,7 +78,7 @@ class RunSchedule(Generic[News]):
         """Record the end of a run; return the pause in milliseconds before it is retried, None if it is not."""
         ran = self.running
         self.running = None
-        if self._wanted != ran:
+        if self._wanted != ran:  # Newer news has come during the run.
             self.due_ms = now_ms
             return None
         if succeeded:
@@ -108,7 +109,9 @@ class CommandRunner:
         self._limit_ms = limit_ms
         self._schedule: RunSchedule[Occasion] = RunSchedule()
         self._run: Runner | None = None
+        """The command that runs now, if any."""
         self._end_at_ms = math.inf
+        """When that run is ended for taking too long."""
         self._has_timed_out = False
 
     @property
@@ -127,10 +130,12 @@ class CommandRunner:
         `take` gets the poller's readable sources in each turn, and at `due_ms` at the latest.
         """
         signals = StopSignals()
+        # SIGHUP ends the watch too, unless it is ignored, as under nohup.
         signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
         self._poller.register(signals.fileno(), zmq.POLLIN)
         with suppress(KeyboardInterrupt), closing(self):
             while not signals.numbers:
+                # Either a run is in progress and has a timeout, or the next one is due at some time.
                 command_due_ms = self._end_at_ms if self._schedule.due_ms is None else self._schedule.due_ms
                 wait_ms = max(0, math.ceil(min(due_ms(), command_due_ms) - now_ms()))
                 ready = [source for source, _ in self._poller.poll(wait_ms)]
@@ -175,10 +180,10 @@ class CommandRunner:
         self._end_at_ms = math.inf
         pause_ms = self._schedule.ended(now_ms(), succeeded=not failure)
         if failure:
-            then = (
+            next_step = (
                 f"not retried: there is a newer {ran.kind}" if pause_ms is None else f"retry in {pause_ms / 1_000:g} s"
             )
-            self._warn(f"{self._arguments[0]} for {ran.name}: {failure}; {then}")
+            self._warn(f"{self._arguments[0]} for {ran.name}: {failure}; {next_step}")
 
     def close(self) -> None:
         """End a running command."""

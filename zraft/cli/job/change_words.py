@@ -1,6 +1,9 @@
 """Describes a change of the job to the user: the parts that are new, and side effects that may surprise.
 
 A *key* names one setting of the job, such as ``leader.command`` or ``grace_ms``.
+
+A `Change` has the job in two forms: `old` and `new` map keys to values, and `before` and `after` are the whole
+configurations. Its `edit` is what the user has typed, and its `differences` are the keys whose values change.
 """
 
 import os
@@ -44,6 +47,7 @@ def short_lines(change: Change) -> list[str]:
     """Return a line for each main part that changes, and for each setting that changes without a flag of its own."""
     notable = [each for each in change.differences if each.key in _PARTS or not _is_typed(each.key, change)]
     commands_first = sorted(notable, key=lambda each: each.key not in _PARTS)
+    # Without empty lines and duplicates. If none is left, the raw differences are better than nothing.
     lines = [*dict.fromkeys(filter(None, (_line(each, change) for each in commands_first)))]
     if not lines:
         lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in notable]
@@ -112,17 +116,20 @@ def _line(difference: Difference, change: Change) -> str:
     key, old, new = difference
     if key in _PARTS:
         return _part_line(difference, change)
-    if key == "program":
+    if key == "program":  # The file that the job's command resolves to.
         is_moved = old and new and os.path.basename(old) == os.path.basename(new)
         return f"the program is now {new} (was {old})" if is_moved else ""
+    # In "follower.cwd", the event is "follower" and the setting "cwd". A key of the whole job has no setting.
     event, _, setting = key.partition(".")
-    command = f"{event}.command"
-    if key == "leader.sigterm" and old == "main" and command in change.new:
+    command_key = f"{event}.command"
+    if key == "leader.sigterm" and old == "main" and command_key in change.new:
         return f"--signal-to {new or 'all'} (was main)"
-    if key in ("path", "on_power_off_failure") or setting in _IMPLIED or (setting and command not in change.new):
+    is_of_removed_hook = bool(setting) and command_key not in change.new
+    if key in ("path", "on_power_off_failure") or setting in _IMPLIED or is_of_removed_hook:
         return ""
     was = "" if old is None else f" (was {_text(key, old)})"
-    return f"{_name(key)} is now {_text(key, new)}{was}" if command in change.old or not setting else ""
+    is_of_new_hook = bool(setting) and command_key not in change.old
+    return "" if is_of_new_hook else f"{_name(key)} is now {_text(key, new)}{was}"
 
 
 def _part_line(difference: Difference, change: Change) -> str:

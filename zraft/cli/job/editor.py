@@ -2,6 +2,10 @@
 
 `Editor` plans a `zraft.cluster.job.change`, and saves it. If a supervisor runs, it restarts the nodes of this host to
 apply the change. Otherwise it prints the command that the user must run.
+
+A node's *report* has the settings with which it runs. A *pair* is a leader hook that starts a service, together with
+the follower hook that stops it. If a change replaces a pair, the *old service* may be left running, with no hook that
+knows how to stop it.
 """
 
 import json
@@ -87,7 +91,11 @@ class Outcome(NamedTuple):
 
 
 class Editor:
-    """Changes the job in `file`; `directory` is the value of ``--dir``."""
+    """Changes the job in `file`; `directory` is the value of ``--dir``.
+
+    A command first calls `change`, which plans the change, checks that the restarts are safe, describes the change, and
+    then saves and applies it. Its `Outcome` goes to `finish`, and then perhaps to `say_state` or `await_job`.
+    """
 
     def __init__(self, file: Path, directory: Path | None, *, dry_run: bool, as_json: bool, force: bool) -> None:
         self._began = monotonic()
@@ -97,7 +105,9 @@ class Editor:
         self._as_json = as_json
         self._settings = with_recorded_control(config.load(file))
         self._where = where(self._settings, directory)
+        """The ``--dir`` option for suggested commands, with a leading blank; empty if they need none."""
         self._is_supervised = listens(self._settings.supervisor.control)
+        # If only the cluster of the repository's checkout runs, the user means that one, whose file is never changed.
         if not (self._is_supervised or is_named(directory)):
             for other in other_cluster(self._settings):
                 if listens(other.supervisor.control):
@@ -130,17 +140,17 @@ class Editor:
     def _check_before_restart(self, outcome: Outcome) -> restart_check.States:
         """Return the states of this host's nodes; raise `ConfigError` if their restarts would hang or do harm."""
         states = {name: row["state"] for name, row in rows_of(self._settings).items()}
-        nodes = voter_count(outcome.answers)
-        why = restart_check.why_stuck(nodes, states, self._where)
-        if not (why or self._force):
-            why = restart_check.why_needed(nodes, states)
+        voters = voter_count(outcome.answers)
+        refusal = restart_check.why_stuck(voters, states, self._where)
+        if not (refusal or self._force):
+            refusal = restart_check.why_needed(voters, states)
         versions = [status.version for name in outcome.reports if (status := outcome.answers.get(name))]
         if unknown := newer_settings.unknown_to_nodes(Job.of(outcome.change.after.hooks), versions):
-            why = newer_settings.upgrade_advice("the nodes of this host", unknown, self._where)
-        if why and not self._dry_run:
-            raise ConfigError(f"nothing was saved: {why}")
-        if why:
-            print_note(f"without --dry-run, this would be refused: {why}")
+            refusal = newer_settings.upgrade_advice("the nodes of this host", unknown, self._where)
+        if refusal and not self._dry_run:
+            raise ConfigError(f"nothing was saved: {refusal}")
+        if refusal:
+            print_note(f"without --dry-run, this would be refused: {refusal}")
         return states
 
     def _say_change(self, outcome: Outcome) -> None:
@@ -152,8 +162,9 @@ class Editor:
             lines = [f"what runs on {names} differs from the saved job in {keys}" for keys, names in texts.items()]
         else:
             lines = [*change_words.all_lines(change)] if self._dry_run else change_words.short_lines(change)
-        for line in () if self._as_json else lines:
-            self.say(line)
+        if not self._as_json:
+            for line in lines:
+                self.say(line)
         notes = change_words.notes(change) if outcome.is_changed else ()
         for note in (*change.warnings, *notes, *self._hook_notes(outcome)):
             print_note(note)
@@ -178,6 +189,7 @@ class Editor:
         restarts = Restarts(len(states), stopped, is_live=sys.stdout.isatty() and not self._as_json)
         lines: list[str | Note] = []
         try:
+            # The lines arrive one by one, so those before an error are printed too.
             lines.extend(job_change.save_and_restart(self._file, outcome.change, self._settings, restarts.add))
         finally:
             if restarted := restarts.finish():
@@ -200,6 +212,7 @@ class Editor:
         return outcome._replace(is_restarted=True, old_services=self._old_services(outcome))
 
     def _old_services(self, outcome: Outcome) -> list[OldService]:
+        """Return the services of the previous job that may still be up. A node without a report ran the saved job."""
         saved_before = report_of(outcome.change.before)
         before = {each.id: outcome.reports.get(each.id, saved_before) for each in self._settings.nodes}
         return job_change.old_services(self._settings, before, report_of(outcome.change.after))
@@ -207,15 +220,16 @@ class Editor:
     def _plan(self, edit: JobEdit, floating_ips: Sequence[str]) -> Outcome:
         """Return what the change would do, from the file and the statuses of the nodes. Nothing is saved yet."""
         settings = self._settings
-        may_run = settings.spans_hosts or any(
+        # Asking is pointless if all nodes are local, and none of them listens.
+        may_answer = settings.spans_hosts or any(
             not is_private(each.client) or listens(each.client) for each in settings.nodes
         )
-        answers = drift.running(settings) if may_run else {}
+        answers = drift.running(settings) if may_answer else {}
         change = job_change.draft(self._file, edit, floating_ips, answers, os.environ)
-        own = [each.id for each in settings.nodes]
+        own_nodes = [each.id for each in settings.nodes]
         members = [*(each.id for each in with_members(settings).nodes), *answers]
         reports = drift.local_reports(settings, answers)
-        others = {name: answers.get(name) for name in members if name not in own}
+        others = {name: answers.get(name) for name in members if name not in own_nodes}
         outcome = Outcome(change, job_change.outdated(change, reports), answers, others, reports)
         if outcome.is_changed:
             job_change.refuse_in_pause(answers)
@@ -223,6 +237,8 @@ class Editor:
             print_note(f"the job is stopped {since_text(stop)}, and no job runs until: zraft job start")
         if self._is_supervised or (reports and not outcome.is_changed):
             return outcome
+        # No supervisor can apply the change, so the user must restart or start the node. Find the command and the
+        # risks.
         units = dict.fromkeys(unit_of(status.pid) for name in reports if (status := answers[name]))
         command = f"systemctl restart {' '.join(units)}" if units else self._start_command
         needs_new_unit = job_fields(change.before) != job_fields(change.after)
@@ -298,6 +314,7 @@ class Editor:
             print(json.dumps(keys | more, indent=2), flush=True)
         if services:
             streams.wraps_messages = False  # The user must be able to copy the stop command.
+        # MISSED is the mild case, in which only the cleanup hook is new. It gets a note instead of an error.
         if any(each.fate is not Fate.MISSED for each in services):
             raise ZraftError("\n".join(each.text for each in services))
         for each in services:

@@ -42,6 +42,7 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
     job = job_state(statuses)
     stop = job.stop
     found = read_job_runs(config, timeout_s=timeout, records=LocalRecords(config), has_job=has_job, stop=stop)
+    # The holes are notes on nodes that could not write some of their events.
     for note in (*found.notes, *found.holes, *_about_event_files(statuses.values())):
         print_note(note)
     if finishing := finishing_text(job.facts.finishing_run):
@@ -64,6 +65,7 @@ def _about_event_files(statuses: Iterable[Status | None]) -> list[str]:
     return [
         f"runs may be missing: {status.node} {cause}"
         for status in filter(None, statuses)
+        # Why the node cannot write its text log or its event file. Only the second matters here.
         for cause in status.unrecorded
         if cause.startswith(NO_EVENT_FILE)
     ]
@@ -73,13 +75,12 @@ def _knows_of_job(status: Status | None) -> bool:
     """Return whether a node has a job, or knows of a run on another node, as a tie-breaker does."""
     if status is None or status.condition is None:
         return False
-    newest = status.condition.runs
+    newest = status.condition.runs  # The node's summary of the newest run anywhere.
     return status.condition.has_script or (newest is not None and bool(newest.node))
 
 
 def _keys(run: JobRun, now_ms: int) -> dict[str, Any]:
-    marks = {"cut_short": run.cut_short, "grace_expired": run.grace_expired}
-    return {
+    keys: dict[str, Any] = {
         "node": run.node,
         "term": run.term,
         "started": iso(run.started_ms),
@@ -90,9 +91,14 @@ def _keys(run: JobRun, now_ms: int) -> dict[str, Any]:
         "reason": why_ended(run, with_output=True) or None,
         "output": run.output,
         "estimated": run.is_estimated,
-        **{key: True for key, is_set in marks.items() if is_set},
-        **({} if run.power_off is None else {"power_off": run.power_off._asdict()}),
     }
+    if run.cut_short:
+        keys["cut_short"] = True
+    if run.grace_expired:
+        keys["grace_expired"] = True
+    if run.power_off is not None:
+        keys["power_off"] = run.power_off._asdict()
+    return keys
 
 
 def _line(run: JobRun, now_ms: int, *, has_answer: bool) -> Line:
@@ -107,6 +113,7 @@ def _line(run: JobRun, now_ms: int, *, has_answer: bool) -> Line:
 
 
 def _reason(run: JobRun, *, has_answer: bool) -> str:
+    """Return the column REASON. `has_answer` says whether any node has answered; if not, a run may be over."""
     if run.ending is not None:
         detail = detail_text(run)
         return with_output(f"{cause_text(run)} ({detail})" if detail else cause_text(run), run.output)

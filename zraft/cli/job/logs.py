@@ -56,7 +56,7 @@ def logs(
     """
     config, statuses = ask_all(client_config(config_file), timeout_s=timeout)
     past = read_output(config, statuses)
-    if not past.events and not follow:
+    if not past.events and not follow:  # No node has answered.
         print_note(f"the log files of this host can be read without a node: {_IN_FILES}")
         raise unanswered(config)
     if follow and count is None:
@@ -84,6 +84,7 @@ def notes(past: Output, shown: list[Event], *, wants_more: bool) -> Iterator[str
     """Yield which lines are missing, and where they are. With `wants_more`, the user asked for more than `shown`."""
     for node in past.missing:
         yield f"{node} {_NOTICES[Change.MISSING]}"
+    # Lines that a node has dropped matter only within the time that the user has asked for.
     since_ms = happened_ms(shown[0], body_of(shown[0])) if shown and not wants_more else 0
     if incomplete_nodes := past.forgetful(since_ms):
         yield f"older lines of {' '.join(incomplete_nodes)} may be missing; on each node's host: {_IN_FILES}"

@@ -27,6 +27,7 @@ OwnFile = Annotated[Path | None, typer.Option("--config", metavar="FILE", hidden
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Print what would change, and save nothing.")]
 
 _SAMPLE = Path("scripts/leader.sh")
+"""The sample leader hook in a checkout."""
 
 
 def file_to_read(directory: Path | None, config_file: Path | None) -> Path:

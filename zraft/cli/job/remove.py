@@ -25,8 +25,9 @@ def remove(
     from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
 
     editor = Editor(file_to_change(directory, config_file), directory, dry_run=dry_run, as_json=as_json, force=force)
+    # `NONE` is the word "none", with which a flag of `job set` removes a part of the job.
     edit = JobEdit(leader=NONE, follower=NONE, check=NONE, stop=NONE, stop_grace_s=NONE, power_off=NONE)
-    outcome = editor.change(edit, [NONE])
+    outcome = editor.change(edit, [NONE])  # The list is that of the floating IPs.
     hosts = {name: each.host for name, each in outcome.others.items() if each is not None and has_job(each)}
     silent = [name for name, each in outcome.others.items() if each is None]
     if hosts:

@@ -1,4 +1,12 @@
-"""``zraft job status``: puts the state of the job into words, with its last move, its standbys and its last lines."""
+"""``zraft job status``: puts the state of the job into words, with its last move, its standbys and its last lines.
+
+The `JobState` is the conclusion from all statuses: the job's phase, its node, and the cause of any trouble. Its `facts`
+are what the nodes have reported, such as their statuses (`facts.nodes.known`) and the script lease. A run's `told` is
+that run as its node has reported it. A run is *finishing* while it uses the grace period of a planned stop. A *standby*
+is any member, seen as a candidate to take over the job.
+
+`as_lines` and `output_lines` make the screen from a `Report`, and `as_keys` makes the JSON.
+"""
 
 import json
 import time
@@ -203,8 +211,10 @@ def _headline(report: Report) -> str:
         text = f"{job.phase} ({age} so far)" if job.since_ms else str(job.phase)
     else:
         host = report.status.host
-        pid = job_of(report.status)[1]
-        place = ", ".join(filter(None, (f"host {host}" if host else "", f"pid {pid}" if pid else "")))
+        _, pid = job_of(report.status)
+        host_text = f"host {host}" if host else ""
+        pid_text = f"pid {pid}" if pid else ""
+        place = ", ".join(filter(None, (host_text, pid_text)))
         where = f"{job.node} ({place})" if place else job.node
         text = f"{job.phase} on {where}; {_RUN_WORDS.get(job.run.state, 'the last run ended')} {age} ago"
     if crashes := report.crashes:
@@ -218,6 +228,7 @@ def _problem(report: Report) -> str:
     if job.cause is Cause.NO_LEADER:
         return f"{_message(report)}, and the cluster has no leader. Run: zraft status"
     if job.fault is not None:
+        # The details of a crash loop are left out if the headline has counted all of its crashes.
         is_counted = job.cause is Cause.CRASH_LOOP and report.crashes >= job.facts.crashes.count
         return _message(report, with_details=not is_counted)
     if job.phase is Phase.UNKNOWN:
@@ -228,9 +239,10 @@ def _problem(report: Report) -> str:
 def _command_fields(report: Report) -> Iterator[Field]:
     """Yield what the job's node runs, or else the leader, if the caller may see the settings."""
     node = report.status or report.job.facts.leader
-    command = job_of(node)[0]
+    command, _ = job_of(node)
     if command is None:
         return
+    # `reports` takes statuses by name, and the name does not matter here.
     job = compare.reported_job(drift.reports({"": node})[""])
     yield name_in(job, "leader"), command
     if job.follower is not None and job.follower.command is not None:
@@ -250,13 +262,14 @@ def _move_fields(runs: Sequence[JobRun]) -> Iterator[Field]:
 
 def _power_off_fields(report: Report) -> Iterator[Field]:
     """Yield how the power-off before the newest run has ended. `_problem` tells of one that the job waits for."""
-    holder = report.job.facts.lease.power_off
-    if holder is not None:
-        lines = [*holder_words.outcome(holder)]
-    else:
+    power_off = report.job.facts.lease.power_off
+    if power_off is not None:
+        lines = [*holder_words.outcome(power_off)]
+    else:  # The history has a power-off with the run that it has ended, which is the one before the newest.
         lines = [run.power_off.text for run in report.runs[-2:-1] if run.power_off is not None]
     for at, line in enumerate(lines):
-        yield "" if at else "Power-off", line
+        label = "" if at else "Power-off"
+        yield label, line
 
 
 def _standby_fields(report: Report) -> Iterator[Field]:
@@ -264,7 +277,10 @@ def _standby_fields(report: Report) -> Iterator[Field]:
     standbys = report.standbys
     candidates = ", ".join(each.node for each in standbys if each.can_take_over)
     is_stopped = report.job.stop is not None
-    yield "Standbys", f"{candidates} (once the job is started)" if candidates and is_stopped else candidates or "none"
+    if candidates and is_stopped:
+        yield "Standbys", f"{candidates} (once the job is started)"
+    else:
+        yield "Standbys", candidates or "none"
     if any(each.takeover is Takeover.NEEDS_HOLDER for each in standbys):
         yield "", "but if the job's host is lost, there is no quorum and no failover. Run: zraft status"
     names_by_obstacle: dict[str, list[NodeId]] = {}
@@ -312,7 +328,7 @@ def as_keys(report: Report) -> dict[str, Any]:
     job = report.job
     command, pid = job_of(report.status)
     move = last_move(report.runs)
-    holder = job.facts.lease.power_off
+    power_off = job.facts.lease.power_off
     differences = compare.differences(drift.job_reports(job.facts.nodes.known))
     return {
         "phase": job.phase,
@@ -325,7 +341,7 @@ def as_keys(report: Report) -> dict[str, Any]:
         "restarts": report.restarts,
         "stop": None if job.stop is None else _stop_keys(job.stop),
         **_finishing_keys(job),
-        **({} if holder is None else {"power_off": asdict(holder)}),
+        **({} if power_off is None else {"power_off": asdict(power_off)}),
         "last_move": None if move is None else _move_keys(move, report.runs[-1].node),
         "nodes": [_standby_keys(each) for each in report.standbys],
         "differences": [each._asdict() for each in differences],
@@ -341,6 +357,7 @@ def _finishing_keys(job: JobState) -> dict[str, Any]:
 
 
 def _stop_keys(stop: StopView) -> dict[str, Any]:
+    """Return a ``zraft job stop`` for JSON. It is *proved* once the leader awaits no more evidence of the job's end."""
     return {"since": iso(stop.at_ms), "reason": stop.reason, "proved": stop.awaits is None}
 
 

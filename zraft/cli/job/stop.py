@@ -47,9 +47,10 @@ def stop(
     """
     config = client_config(config_file)
     note_which(config, config_file)
-    proved, doubts = stop_job(config, reason, timeout, print_note)
+    # This returns once it is proved that the job has ended. A doubt is what zraft cannot tell even then.
+    recorded_stop, doubts = stop_job(config, reason, timeout, print_note)
     if as_json:
-        keys = {"phase": Phase.STOPPED, "since": iso(proved.at_ms), "reason": proved.reason}
+        keys = {"phase": Phase.STOPPED, "since": iso(recorded_stop.at_ms), "reason": recorded_stop.reason}
         print(json.dumps(keys | {"doubts": [each._asdict() for each in doubts]}), flush=True)
     if doubts and strict:
         texts = "; ".join(for_display(each.text) for each in doubts)

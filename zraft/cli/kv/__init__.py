@@ -77,19 +77,19 @@ def put(
 
     Exit code 1: the condition is false, and nothing was changed.
     """
-    raw = _value_from_input() if value == "-" else _raw(value)
+    raw_value = _value_from_input() if value == "-" else _raw(value)
     expected = _expected(if_value, if_revision, if_absent)
     if lease is not None and (if_absent or expected is not None):
         raise ConfigError("--lease has no conditions; use zraft kv txn")
     if lease is not None and ttl is not None:
         raise ConfigError("--lease and --ttl each say when the key goes; give one of them")
-    milliseconds(ttl, "--ttl")
-    number = None if lease is None else lease_number(lease)
+    milliseconds(ttl, "--ttl")  # Only to refuse an invalid time under the option's name.
+    lease_id = None if lease is None else lease_number(lease)
     with _client(config_file, timeout, node) as client:
         if if_absent or expected is not None:
-            revision = _compare_and_set(client, key, expected, raw, ttl)
+            revision = _compare_and_set(client, key, expected, raw_value, ttl)
         else:
-            revision = client.kv.put(_raw(key), raw, lease=number, ttl_s=ttl)
+            revision = client.kv.put(_raw(key), raw_value, lease=lease_id, ttl_s=ttl)
     print(json.dumps({**field("key", _raw(key)), "revision": revision}) if as_json else revision)
 
 
@@ -126,9 +126,9 @@ def increment(
     given = [each for each in (amount, by) if each is not None]
     if len(given) > 1:
         raise ConfigError("N and --by: give one of them")
-    milliseconds(ttl, "--ttl")
+    milliseconds(ttl, "--ttl")  # Only to refuse an invalid time under the option's name.
     with _client(config_file, timeout, None) as client:
-        total = client.kv.increment(_raw(key), next(iter(given), 1), ttl)
+        total = client.kv.increment(_raw(key), next(iter(given), 1), ttl)  # By the given number, or else by 1.
     print(json.dumps({**field("key", _raw(key)), "value": total}) if as_json else total)
 
 
@@ -387,8 +387,12 @@ def _client(config_file: Path | None, timeout_s: float, node: str | None, *, har
 
 
 def _expected(value: str | None, revision: int | None, absent: bool = False) -> bytes | int | None:
-    """Return the condition in the form of `compare_and_set`; None if there is none, or if the key must not exist."""
-    if absent + (value is not None) + (revision is not None) > 1:
+    """Return the condition in the form of `compare_and_set`: the expected value as bytes, or the expected revision.
+
+    Return None if there is no condition, or if the key must not exist.
+    """
+    condition_count = absent + (value is not None) + (revision is not None)
+    if condition_count > 1:
         raise ConfigError("--if-absent, --if-value and --if-revision: give one of them; see zraft kv put --help")
     return revision if value is None else _raw(value)
 
@@ -396,6 +400,7 @@ def _expected(value: str | None, revision: int | None, absent: bool = False) -> 
 def _compare_and_set(
     client: Client, key: str, expected: bytes | int | None, value: bytes | None, ttl_s: float | None = None
 ) -> int:
+    """Write `value`, or delete the key for None, if the key is as `expected`; return the new revision, or raise."""
     revision = client.kv.compare_and_set(_raw(key), expected, value, ttl_s=ttl_s)
     if revision is None:
         name = printable(_raw(key))
@@ -455,4 +460,5 @@ def _replaced(result: Written | Removed) -> list[KeyValue]:
 
 
 def _previous(result: Written | Removed) -> dict[str, Any]:
+    """Return the JSON key for the entries that --prev-kv has asked for; nothing if there are none."""
     return {"previous": [*map(shown, _replaced(result))]} if result.previous else {}

@@ -52,11 +52,13 @@ def _run_for_each(watch: Watch, command: Sequence[str]) -> None:
     runner = None
     with ExitStack() as stack:
         for change in watch:
+            # One runner, with its guard process, serves many runs. It is replaced when it cannot take another.
             if runner is None or not runner.is_ready:
                 stack.close()
                 runner = stack.enter_context(closing(_runner(command)))
-            result, revision = _run(runner, change), change.entry.mod_revision
-            if result.how == "failed":
+            result = _run(runner, change)
+            revision = change.entry.mod_revision
+            if result.how == "failed":  # The command could not be started at all.
                 raise ConfigError(f"{command[0]}: {result.failure}")
             if result.failure:
                 print(f"zraft: {command[0]} for revision {revision}: {result.failure}", file=sys.stderr, flush=True)
@@ -90,8 +92,10 @@ def _unwinding_at_signals() -> Iterator[None]:
         at_exit.callback(signal.raise_signal, number)
         raise KeyboardInterrupt
 
+    # The inner stack restores the default handlers first, so the signal that the outer one raises ends the process.
     with ExitStack() as at_exit, ExitStack() as handlers:
         for number in (signal.SIGTERM, signal.SIGHUP):
             if signal.getsignal(number) is signal.SIG_DFL:
-                handlers.callback(signal.signal, number, signal.signal(number, unwind))
+                old_handler = signal.signal(number, unwind)
+                handlers.callback(signal.signal, number, old_handler)
         yield

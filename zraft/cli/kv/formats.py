@@ -112,19 +112,20 @@ def read(file: BinaryIO, limits: Limits, named: Format | None = None) -> Content
 
     The format is detected unless it is `named`.
     """
-    found, entries = _entries(_utf8(file, limits), named)
+    file_format, entries = _entries(_utf8(file, limits), named)
     values: dict[bytes, bytes] = {}
     leased = set()
-    flagged = 0
+    flagged_count = 0
     has_values = False
     for number, raw in enumerate(entries, 1):
         where = f"entry {number:,}"
         try:
             entry = _decode_entry(raw)
-            found = found or (Format.ZRAFT if entry.flags is None else Format.CONSUL)
-            key = _key(entry, found)
+            # An array may be of zraft or of Consul. The first entry decides, since only Consul has flags.
+            file_format = file_format or (Format.ZRAFT if entry.flags is None else Format.CONSUL)
+            key = _key(entry, file_format)
             where += f", key {printable(key[:_KEY_SHOWN_MAX])}" if key else ""
-            value = _value(entry, found)
+            value = _value(entry, file_format)
         except (msgspec.DecodeError, ValueError) as error:
             raise ConfigError(f"{where}: {error}") from None
         if why := why_invalid(key, value, limits.key_bytes_max, limits.value_bytes_max):
@@ -133,11 +134,13 @@ def read(file: BinaryIO, limits: Limits, named: Format | None = None) -> Content
             raise ConfigError(f"{where}: an earlier entry gives this key another value; remove one of them")
         if entry.lease or entry.deadline_ms:
             leased.add(key)
-        flagged += bool(entry.flags)
-        has_values |= entry.value is not None
-    if found is Format.ETCD and named is None and values and not has_values:
+        if entry.flags:
+            flagged_count += 1
+        if entry.value is not None:
+            has_values = True
+    if file_format is Format.ETCD and named is None and values and not has_values:
         raise ConfigError("no key has a value, as with etcdctl get --keys-only; if all are empty, add --format etcd")
-    return Contents(found or Format.ZRAFT, values, leased, flagged)
+    return Contents(file_format or Format.ZRAFT, values, leased, flagged_count)
 
 
 def _utf8(file: BinaryIO, limits: Limits) -> bytearray:
@@ -161,7 +164,8 @@ def _utf8(file: BinaryIO, limits: Limits) -> bytearray:
             chunk = file.read(_CHUNK_BYTES)
     except UnicodeDecodeError:
         raise ConfigError(f"it is not valid {encoding.removesuffix('-sig').upper()}; save it as UTF-8") from None
-    if decoder.getstate()[0]:
+    undecoded_bytes = decoder.getstate()[0]
+    if undecoded_bytes:
         raise ConfigError("it is cut off within a character; export it again")
     return text
 

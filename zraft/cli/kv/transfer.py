@@ -62,6 +62,7 @@ def keys_text(count: int) -> str:
 
 def export(client: Client, prefix: bytes, revision: int | None) -> None:
     """Print all entries whose keys begin with `prefix`, as they were at `revision`, or are now."""
+    # Revision 0 means now. All later pages are read at the revision of the first, which also has the total count.
     query = Range(prefix, end_of_prefix(prefix), revision or 0, PAGE_KEYS)
     first = client.kv.read(query)
     query = msgspec.structs.replace(query, revision=revision or first.revision, uncounted=True)

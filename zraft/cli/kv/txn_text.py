@@ -74,6 +74,7 @@ def parts(file: BinaryIO) -> list[list[str]]:
     There is one exception. If the second part is empty and the third one writes, the third must end with its empty
     line. Otherwise the user has more likely typed two empty lines after the conditions by mistake.
     """
+    # The parts so far. The last one is still open, so a fourth one means that the third has ended with its empty line.
     found: list[list[str]] = [[]]
     bytes_left = TEXT_BYTES_MAX
     while len(found) <= len(PARTS) and (raw := file.readline(bytes_left + 1)):
@@ -94,7 +95,7 @@ def parts(file: BinaryIO) -> list[list[str]]:
         )
     if len(found) > len(PARTS):
         _check_rest(file, bytes_left)
-    return [*found, []][: len(PARTS)]
+    return [*found, []][: len(PARTS)]  # Adds a missing third part, and drops the empty fourth one.
 
 
 def _line(raw: bytes, left: int) -> str:
@@ -138,17 +139,21 @@ def condition(line: str) -> Compare:
         raise ConfigError(
             f'{_short(line)}: not a condition; write value("KEY") = "VALUE", or version, create, mod or lease'
         )
-    field = _FIELDS[match[1]]
-    operand = _unquoted(match[4])
+    field_word, quoted_key, operator, quoted_operand = match.groups()
+    field = _FIELDS[field_word]
+    operand = _unquoted(quoted_operand)
     if field == "value":
-        return Compare(_unquoted(match[2]), field, match[3], operand)
+        return Compare(_unquoted(quoted_key), field, operator, operand)
     try:
         number = int(operand, 16 if field == "lease" else 10)
     except ValueError:
-        raise ConfigError(f"{_short(line)}: {field} is compared with a number, not {match[4]}") from None
-    if number < 0:  # No field is negative, and no version reaches the highest number. So it holds always, or never.
-        return Compare(_unquoted(match[2]), "version", "<" if match[3] in (">", "!=") else ">", NUMBER_MAX)
-    return Compare(_unquoted(match[2]), field, match[3], number)
+        raise ConfigError(f"{_short(line)}: {field} is compared with a number, not {quoted_operand}") from None
+    if number < 0:
+        # No field is negative, so this condition holds always or never. A comparison of the version with the highest
+        # number, which no version reaches, has the same result.
+        always_holds = operator in (">", "!=")
+        return Compare(_unquoted(quoted_key), "version", "<" if always_holds else ">", NUMBER_MAX)
+    return Compare(_unquoted(quoted_key), field, operator, number)
 
 
 def _unquoted(text: str) -> bytes:
@@ -204,16 +209,16 @@ def _arguments(line: str) -> tuple[list[bytes], dict[str, str]]:
             options[name] = os.fsdecode(_word(value if equals else next(remaining, "")))
         elif not word.startswith("--"):
             words.append(_word(word))
-            single_dash_words += [word] if word.startswith("-") else []
+            if word.startswith("-"):
+                single_dash_words.append(word)
         elif (equals and value not in _BOOLEANS) or not any(name in known for known in _OPTIONS.values()):
-            options[word] = ""
-        elif _BOOLEANS.get(value, True):
+            options[word] = ""  # An unknown flag, or one with a wrong value. `_step` refuses it, and quotes it whole.
+        elif _BOOLEANS.get(value, True):  # A flag alone, or as --prefix=true.
             options[name] = ""
-        else:
+        else:  # As --prefix=false.
             options.pop(name, None)
-    if (
-        single_dash_words and words[2:] and words[0] != b"put"
-    ):  # As a range, `del -p app/` would delete the keys before app/.
+    # A mistyped option must not pass as the key of a range: `del -p app/` would delete the keys from -p up to app/.
+    if single_dash_words and words[2:] and words[0] != b"put":
         raise ValueError(f"no such option: {single_dash_words[0]} (if it is a key, put it in quotes)")
     return words, options
 
@@ -233,7 +238,7 @@ def _step(words: list[bytes], options: dict[str, str]) -> Step:
         raise ValueError("not an operation")
     verb = words[0]
     key = words[1]
-    value_or_end = (*words, None)[2]
+    value_or_end = (*words, None)[2]  # The third word, if there is one.
     if unknown := options.keys() - _OPTIONS[verb]:
         raise ValueError(f"no such option: {min(unknown)}")
     previous = "--prev-kv" in options
@@ -241,10 +246,13 @@ def _step(words: list[bytes], options: dict[str, str]) -> Step:
         keeps_value = "--ignore-value" in options
         if (value_or_end is None) != keeps_value:
             raise ValueError("give either a value or --ignore-value")
+        # A lease of 0 means none.
         lease = None if re.fullmatch("0+", options.get("--lease", "0")) else lease_number(options["--lease"])
         return Put(key, value_or_end or b"", lease, previous, keeps_value, "--ignore-lease" in options)
-    if (value_or_end is not None) + ("--prefix" in options) + ("--from-key" in options) > 1:
+    range_count = (value_or_end is not None) + ("--prefix" in options) + ("--from-key" in options)
+    if range_count > 1:
         raise ValueError("give one of END, --prefix and --from-key")
+    # An empty end means all keys from `key` on, which etcd writes as a NUL. None means this key alone.
     end = b"" if "--from-key" in options or value_or_end == b"\0" else value_or_end or None
     key, end = span(key, end, prefix="--prefix" in options)
     return Delete(key, previous=previous, end=end) if verb == b"del" else _range(key, end, options)

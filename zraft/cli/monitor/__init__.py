@@ -82,7 +82,8 @@ def monitor(
 
     With --once, exit code 3 means that no node is reachable.
     """
-    if plain + once + json > 1:
+    format_count = plain + once + json
+    if format_count > 1:
         raise ConfigError("--plain, --once and --json exclude each other; for a table as JSON: zraft status --json")
     if brief and (plain or once or json or since or record or replay):
         raise ConfigError("--brief: follows a running cluster, and goes only with --node and --config")
@@ -92,12 +93,14 @@ def monitor(
         )
     if record is not None and _is_screen() and is_standard_output(record):
         raise ConfigError("--record: standard output shows the screen; name a file or a pipe")
+    # None means the screen. Otherwise this makes a printer of lines, given the length of the longest node name.
     make_printer = line_printer(as_json=json) if plain or json or not _is_screen() else None
     only = node or []
     if replay is not None:
         _, names, arrivals = read(replay)
         play(arrivals, names, Player(arrivals, speed=speed), None if once else make_printer, only=only, once=once)
         return
+    # A live monitor waits until its cluster exists. None means that a signal has ended the wait.
     config = find_config(config_file) if once or since else wait_for_config(config_file)
     if config is None or (config := awaited(config)) is None:
         return
@@ -108,6 +111,7 @@ def monitor(
         arrivals = past_of(config, since_ms(since))
         names = [each.id for each in config.nodes]
         player = Player(arrivals, speed=speed, skips_pauses=True)
+        # Recorded events have no periodic statuses, so a node's silence says nothing about its health.
         play(arrivals, names, player, make_printer, only=only, counts_silence=False)
     elif brief:
         _watch_lines(config_file, only, ChroniclePrinter, RECENT_MAX)
@@ -148,10 +152,10 @@ def _watch_lines(
     config_file: Path | None, only: Sequence[NodeId], printer: Callable[[Config, list[NodeId]], EventPrinter], tail: int
 ) -> None:
     """Print events as lines. If the cluster is replaced by a new one, continue with that."""
-    goes_on = True
-    while goes_on:
+    needs_watch = True
+    while needs_watch:
         config, names = _nodes(config_file, only)
-        goes_on = watch(config, names, printer(config, names), tail=tail)
+        needs_watch = watch(config, names, printer(config, names), tail=tail)
 
 
 def _watch_screen(config_file: Path | None, only: Sequence[NodeId], record: Path | None) -> None:

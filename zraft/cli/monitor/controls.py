@@ -1,6 +1,9 @@
 """The keys of ``zraft monitor`` that act on the cluster: they inject faults, or start and stop a stream of writes.
 
 Each action runs in a thread, so that the screen never waits for it.
+
+A `Scene` is the state of the cluster that the screen shows; its `groups` are the sides of an injected partition.
+`drill` says which keys apply to a node in that state, as *offers*, and supplies the demo writes.
 """
 
 from threading import Event, Thread
@@ -37,7 +40,8 @@ class Controls:
         """Return the line that lists the keys for the selected `node`; empty if the cluster permits no faults."""
         if not (targets := faults.targets(self._config, is_supervised=scene.is_supervised)):
             return ""
-        writing = f"{WRITE_KEY} {'keep' if self._stop_writing is None else 'stop'} writing"
+        verb = "keep" if self._stop_writing is None else "stop"
+        writing = f"{WRITE_KEY} {verb} writing"
         if node is None or node.name not in targets:
             return f" {writing}  up/down: select a node to kill, stop, pause or isolate"
         keys = "  ".join(f"{each.key} {each.label}" for each in drill.offers(node, scene.groups, len(scene.nodes)))
@@ -69,7 +73,7 @@ class Controls:
         with Client(self._config) as client:
             while not stop.is_set():
                 try:
-                    faults.load(self._config.path)
+                    faults.load(self._config.path)  # Raises if the file has disabled faults in the meantime.
                     client.kv.put(*drill.next_write(), ttl_s=drill.TTL_S)
                     if self._is_write_error:
                         self._show("")

@@ -2,6 +2,10 @@
 
 Events update a `MonitorModel`, which gives a `Scene`: the state of the cluster at one moment. Keys update a `Look`: the
 view and the selection that the user has chosen. `layout.frame` turns both into lines.
+
+An `Arrival` is an event with the time at which it came. The *feed* supplies arrivals, from the cluster or a recording.
+The views are ``""`` for the overview, ``node`` for one node, ``entries`` for the Raft logs, ``log`` for log messages,
+``votes``, ``raw`` for all events, and ``help``.
 """
 
 import math
@@ -50,6 +54,9 @@ class MonitorApp:
 
     `nodes`, `only` and `counts_silence` are as for `MonitorModel`. While nothing happens, the screen is
     drawn every `refresh_ms`. Only a live cluster has `controls`.
+
+    While the screen is *frozen*, events still update the model, but the screen shows an older scene. To step through
+    the past, it builds that scene again from the kept arrivals.
     """
 
     def __init__(
@@ -75,11 +82,13 @@ class MonitorApp:
         self._new_model: Callable[[], MonitorModel] = lambda: MonitorModel(
             self._nodes, only=only, counts_silence=counts_silence
         )
+        # What is known, and what the user has chosen to see.
         self._model = self._new_model()
         self._look = Look()
         self._before_help = ""
         """The view to which the user returns from the help."""
         self._arrivals: deque[Arrival] = deque(maxlen=ARRIVALS_MAX)
+        """The newest events, through which a frozen screen can step."""
         self._frozen_at: int | None = None
         """How many of `_arrivals` the frozen screen shows; None if it is not frozen."""
         self._frozen_scene: Scene | None = None
@@ -90,6 +99,7 @@ class MonitorApp:
         """Indexes of the log entries in `_raw`. All nodes report each entry, and one line is enough."""
         self._quits = False
         self._draw_at = -math.inf
+        """When the next frame is due, on the clock of `_real_ms`. Minus infinity means at once."""
         self._drawn_at = -math.inf
 
     def run(self, signals: MonitorSignals) -> None:
@@ -101,7 +111,7 @@ class MonitorApp:
         while not (self._quits or signals.ended or self._feed.is_outdated):
             self.draw_if_due()
             ready = self._feed.wait(max(0.0, self._draw_at - _real_ms()))
-            if signals.take():
+            if signals.take():  # A signal, such as that for a new size, asks for a whole new frame.
                 self._draw_at = -math.inf
                 self._screen.forget()
             if signals.suspended:
@@ -178,10 +188,11 @@ class MonitorApp:
             answer = self._controls.answer and f" {self._controls.answer}"
             look = look._replace(controls=(answer, self._controls.line(scene, self._chosen(scene))))
         if look.view == "entries":
-            self._feed.want_logs(scene.logs.foci)
+            self._feed.want_logs(scene.logs.foci)  # The foci are the older log indexes that the view shows.
         return frame(scene, look, columns, height, texts=self._texts(scene), colour=self._colour)
 
     def _chosen(self, scene: Scene) -> NodeRow | None:
+        """Return the row of the selected node; None if none is selected."""
         return scene.rows[self._look.chosen] if 0 <= self._look.chosen < len(scene.rows) else None
 
     def _scene(self) -> Scene:
@@ -210,6 +221,7 @@ class MonitorApp:
         In the view of the Raft logs, each frame renews a request for them, which expires after `WANTED_S`. So the limit
         is half of that.
         """
+        # 500 is half of the 1,000 ms in a second.
         return WANTED_S * 500 if self._look.view == "entries" else math.inf
 
     # -- keys ----------------------------------------------------------------------------------------------------------
@@ -246,27 +258,27 @@ class MonitorApp:
         self._look = self._look._replace(note="FROZEN" if frozen else "")
 
     def _step(self, count: int) -> None:
-        """Step one event forward or back, skipping the periodic status events.
+        """Step one event forward for a `count` of 1, or back for -1, skipping the periodic status events.
 
         After the last event, a recording supplies the next.
         """
         assert self._frozen_at is not None, "the screen is not frozen"
-        is_step = False
-        while not is_step:
+        is_worth_stopping = False
+        while not is_worth_stopping:
             if count > 0 and self._frozen_at == len(self._arrivals):
                 self.take(self._feed.step())
             at = min(max(self._frozen_at + count, 1), len(self._arrivals))
             if at == self._frozen_at:
                 break
             self._frozen_at = at
-            is_step = self._arrivals[at - 1].event.kind not in _NO_STEPS
+            is_worth_stopping = self._arrivals[at - 1].event.kind not in _NO_STEPS
         if self._frozen_at:
             self._frozen_scene = self._scene_after(self._frozen_at)
 
     # -- events --------------------------------------------------------------------------------------------------------
 
     def _add_to(self, model: MonitorModel, arrival: Arrival) -> None:
-        if arrival.event.node.strip("-"):  # Some events are about the whole cluster.
+        if arrival.event.node.strip("-"):  # An event about the whole cluster has a dash, or nothing, as its node.
             if arrival.event.node not in self._nodes:
                 self._nodes.append(arrival.event.node)
             model.add_node(arrival.event.node)
@@ -274,6 +286,7 @@ class MonitorApp:
 
     def _add_text(self, event: Event) -> None:
         """Keep an event for the view of all events, each once."""
+        # Log messages have their own view, and `OWN_TYPES` are events that the monitor itself makes up.
         if event.kind == "log" or event.kind in OWN_TYPES or not is_shown(event):
             return
         body = body_of(event)
@@ -306,7 +319,8 @@ def _typed(look: Look, key: str) -> Look:
         case "space":
             wanted = f"{look.wanted} "
         case _:
-            wanted = look.wanted + key if len(key) == 1 else look.wanted
+            is_character = len(key) == 1
+            wanted = look.wanted + key if is_character else look.wanted
     return look._replace(wanted=wanted, back=0)
 
 

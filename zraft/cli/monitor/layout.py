@@ -5,6 +5,11 @@ that happened. A pane at the bottom follows the output of the job and its hooks.
 election, the sides of a partition, or the last output of a job that fails.
 
 Throughout, `columns` is the width of the screen, and `room` is the number of lines that a part of it may take.
+
+From top to bottom, `frame` puts together the *verdict* on the cluster's health, the table of nodes, the lower part, and
+the keys. By default, the lower part has the *timeline* of what happened, and the *pane* of output. A node's *mark* is
+``*`` for the leader, ``?`` for a candidate, and ``!`` if something is wrong. `fit` cuts a text to a width, and `style`
+colours it by the names of `terminal`, such as ``leader`` for green and ``down`` for red.
 """
 
 import time
@@ -125,7 +130,8 @@ def frame(
     keys = [fit(one_line(line), columns) for line in hints if line]
     room = max(0, height - len(top) - len(keys))
     below = _below(scene, look, columns, room, texts=texts, style=style)
-    return [*top, *below, *[""] * (room - len(below)), *keys][: max(1, height)]
+    padding = [""] * (room - len(below))
+    return [*top, *below, *padding, *keys][: max(1, height)]
 
 
 def clock(wall_ms: int) -> str:
@@ -141,21 +147,25 @@ def exact_clock(wall_ms: int) -> str:
 def _verdict(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
     """Return the top lines: the health of the cluster, the advice, and the clock at the end of the last line."""
     verdict = scene.verdict
-    first, *more = wrap(one_line(f"{verdict.level}  {verdict.text}"), columns, subsequent_indent="     ") or [""]
+    first_row, *further_rows = wrap(
+        one_line(f"{verdict.level}  {verdict.text}"), columns, subsequent_indent="     "
+    ) or [""]
     clock_text = f"{look.note}  {clock(scene.wall_ms)} UTC".lstrip()
     width_beside_clock = max(10, columns - len(clock_text) - 6)
+    # The advice follows the first line. Its last statement shares a row with the clock, so it gets less width.
     *statements, closing = [one_line(line).strip() for line in verdict.lines()[1:]] or [""]
     advice = [
         row for statement in statements for row in _statement_rows(statement, max(width_beside_clock, columns - 5))
     ]
-    *before, last = [*advice, *_statement_rows(closing, width_beside_clock)]
-    level = first[: len(verdict.level)]
-    rest = first[len(verdict.level) :]
+    *advice_rows, clock_row = [*advice, *_statement_rows(closing, width_beside_clock)]
+    # Only the level, such as OK, is coloured.
+    level = first_row[: len(verdict.level)]
+    rest = first_row[len(verdict.level) :]
     return [
         style(level, _STYLES[verdict.level]) + fit(rest, max(0, columns - len(level))),
-        *(fit(line, columns) for line in more),
-        *(fit(f"     {line}", columns) for line in before),
-        fit(f"     {fit(last, width_beside_clock):<{width_beside_clock}} {clock_text}", columns),
+        *(fit(line, columns) for line in further_rows),
+        *(fit(f"     {line}", columns) for line in advice_rows),
+        fit(f"     {fit(clock_row, width_beside_clock):<{width_beside_clock}} {clock_text}", columns),
     ]
 
 
@@ -194,13 +204,16 @@ def _machines(scene: Scene, columns: int) -> list[str]:
 
 def _widths(nodes: Sequence[NodeRow], columns: int) -> dict[str, int]:
     """Return the width of each column before NOTE. A narrow screen drops columns until a note can be read."""
-    name = min(max([4, *(len(node.name) for node in nodes)]), max(4, columns // 4))
-    host = min(max([0, *(max(4, len(node.host)) for node in nodes if node.host)]), columns // 3)
-    widths = {"NODE": name, "HOST": host, "STATE": 10, "TERM": 4, "BEHIND": 6, "SEEN": 5}
+    # A column is at least as wide as its title, NODE or HOST. Without any host name, HOST gets 0, which drops it.
+    name_width = min(max([4, *(len(node.name) for node in nodes)]), max(4, columns // 4))
+    host_width = min(max([0, *(max(4, len(node.host)) for node in nodes if node.host)]), columns // 3)
+    widths = {"NODE": name_width, "HOST": host_width, "STATE": 10, "TERM": 4, "BEHIND": 6, "SEEN": 5}
     if columns >= WIDE:
-        widths |= {"VOTED": max(name, len("VOTED")), "UP FOR": 7}
+        widths |= {"VOTED": max(name_width, len("VOTED")), "UP FOR": 7}
     for title in ("SEEN", "BEHIND", "TERM", "HOST"):
-        if columns - 2 - sum(width + 2 for width in widths.values() if width) < _NOTE_WIDTH_MIN:
+        # The mark takes two columns, and so does the gap after each cell.
+        note_width = columns - 2 - sum(width + 2 for width in widths.values() if width)
+        if note_width < _NOTE_WIDTH_MIN:
             widths[title] = 0
     return {title: width for title, width in widths.items() if width}
 
@@ -295,6 +308,7 @@ def _overview(scene: Scene, look: Look, columns: int, room: int, style: _Style) 
 
     There is no pane in the view of the Raft logs, or if the screen is too small.
     """
+    # The lines above and below the lower part take about 12 of the `TALL` lines.
     explanation = ["", *_explanation(scene)] if room >= TALL - 12 else []
     pane_height = min(max(_PANE_MIN, int(room * _PANE_SHARE)), room - _HAPPENED_MIN)
     if scene.lines is None or look.view == "entries" or pane_height <= 1:
@@ -328,7 +342,7 @@ def log_text(line: Decoded, name_width: int = 3, *, worded: Callable[[str], str]
 
 
 def _happened(scene: Scene, look: Look, columns: int, room: int, *, extra: Sequence[str], style: _Style) -> list[str]:
-    """Return what happened, the newest last, and then the `extra` lines."""
+    """Return what happened, the newest last, and then the `extra` lines: none, or a blank line, a title and a text."""
     lines = [text for each in scene.happened for text in _lines_of(each, columns)]
     room_left = max(0, room - len(extra) - 1)
     back = min(look.back, max(0, len(lines) - room_left))
@@ -337,8 +351,8 @@ def _happened(scene: Scene, look: Look, columns: int, room: int, *, extra: Seque
     more = {"older: PgUp": begin, "newer: PgDn": back}
     title = "; ".join(["newest last", *(f"{count} {where}" for where, count in more.items() if count > 0)])
     shown = [style(fit(f"WHAT HAPPENED ({title})", columns), "header"), *lines[begin:end]]
-    titles = {place for place, line in enumerate(extra) if place == 1}
-    extra = [style(fit(line, columns), "header" if place in titles else "") for place, line in enumerate(extra)]
+    title_place = 1
+    extra = [style(fit(line, columns), "header" if place == title_place else "") for place, line in enumerate(extra)]
     return [*shown, *extra][:room]
 
 
@@ -367,7 +381,7 @@ def _explanation(scene: Scene) -> list[str]:
         ago = duration(run.ago_ms / 1_000)
         title = f"LAST OUTPUT OF THE JOB ({node.name}, {ago} ago)"
         return [title, f"  {one_line(run.output)}", f"  {for_display(run.ending)}"]
-    if scene.groups:
+    if scene.groups:  # The sides of an injected partition.
         return ["NETWORK PARTITION", *(_group(group, scene) for group in scene.groups)]
     return _votes(scene)
 
@@ -391,12 +405,13 @@ def _votes(scene: Scene) -> list[str]:
         return ["LAST ELECTIONS", *(_election(each.term, one, scene) for each in shown for one in each.candidacies)]
     candidates = [node.name for node in scene.nodes if node.mark == "?"]
     down = [node.name for node in scene.nodes if node.state in ("DOWN", "stopped", "paused", "FAILED")]
-    newest = scene.elections[-1:] if scene.elections and scene.elections[-1].leader is None else []
+    # The newest election, if it has no winner.
+    undecided = scene.elections[-1:] if scene.elections and scene.elections[-1].leader is None else []
     return [
         "ELECTION IN PROGRESS",
         f"  candidates: {' '.join(candidates) or '-'}   down: {' '.join(down) or '-'}",
         f"  quorum: {scene.majority} of {scene.voters} votes",
-        *(_election(each.term, one, scene) for each in newest for one in each.candidacies),
+        *(_election(each.term, one, scene) for each in undecided for one in each.candidacies),
     ]
 
 
@@ -434,4 +449,5 @@ def _one_node(scene: Scene, node: NodeRow) -> list[str]:
     """Return all that is known of one node, and what happened to it."""
     about = [f"  {node.state}: {one_line(node.about)}"] if node.about else []
     own = [line for each in reversed(scene.happened) if each.node == node.name for line in _lines_of(each, 200)]
+    # The first line of `block` only names the node again.
     return [f"NODE {node.name}", *about, *(block(node.status)[1:] if node.status else []), "", *own]

@@ -1,6 +1,9 @@
 """The view of ``zraft monitor`` that shows the Raft logs of all nodes, one row for each.
 
 Each entry is a *box* with its term. Its brackets show whether it is committed, so the view also works without colours.
+
+The `LogGrid` has a row for each node, and a column for each log index. `columns` is the width of the screen. A row
+begins with its *head*: the node's mark, such as ``*`` for the leader, its name and its state.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,11 +17,13 @@ _STATE_WIDTH = 10
 _NOTE_WIDTH = 13
 _NAME_WIDTH_MAX = 12
 _COLOURS = 5
+"""How many colours `terminal` has for the terms. The style of a box is ``filled N`` or ``hollow N``."""
 
 
 def shown_columns(grid: LogGrid, columns: int) -> list[Index | None]:
     """Return the log indexes that fit a screen of `columns`. None stands for a gap between them."""
-    return grid.columns((columns - len(_head("", "", "", grid)) - _NOTE_WIDTH) // _box_width(grid))
+    room = columns - len(_head("", "", "", grid)) - _NOTE_WIDTH
+    return grid.columns(room // _box_width(grid))
 
 
 def log_lines(grid: LogGrid, chosen: int, index: Index, columns: int, style: Callable[[str, str], str]) -> list[str]:
@@ -44,6 +49,7 @@ def _head(mark: str, name: str, state: str, grid: LogGrid) -> str:
 
 
 def _box_width(grid: LogGrid) -> int:
+    """Return the width of a box: the mark of the selection, two brackets, and the longest term."""
     return 3 + max((len(box.short_term) for row in grid.rows for box in row.boxes.values()), default=1)
 
 
@@ -61,12 +67,14 @@ def _box(row: LogRow, index: Index | None, width: int, style: Callable[[str, str
     box = row.boxes.get(index or 0)
     mark = ">" if is_chosen else " "
     if box is None:
-        return f"{mark}{' ~' if index is None else '':<{width - 1}}"
+        filler = " ~" if index is None else ""
+        return f"{mark}{filler:<{width - 1}}"
     if box.replaced:
         left, right = "<>"
     elif box.entry.committed:
         left, right = "[]"
     else:
         left, right = "()"
-    colour = f"{'filled' if box.entry.committed else 'hollow'} {box.entry.term % _COLOURS}"
+    fill = "filled" if box.entry.committed else "hollow"
+    colour = f"{fill} {box.entry.term % _COLOURS}"
     return mark + style(f"{left}{box.short_term:>{width - 3}}{right}", colour if row.node.is_up else "past")

@@ -1,4 +1,8 @@
-"""Shows events on the screen of ``zraft monitor``: live, from a recording, or from what the nodes have kept."""
+"""Shows events on the screen of ``zraft monitor``: live, from a recording, or from what the nodes have kept.
+
+An `Arrival` is an event with the time at which it reaches the screen. `only` limits the screen to some nodes. With
+`counts_silence`, a node that sends no events counts as down.
+"""
 
 import os
 import sys
@@ -72,7 +76,11 @@ def past_of(config: Config, begin_ms: int) -> list[Arrival]:
     events = merged(past.streams)
     if not events or events[-1].wall_ms < begin_ms:
         raise NotFound("--since: no node has recorded anything since then")
-    return [Arrival(float(at_ms), at_ms, event) for event in events for at_ms in [max(begin_ms, event.wall_ms)]]
+    arrivals = []
+    for event in events:
+        at_ms = max(begin_ms, event.wall_ms)
+        arrivals.append(Arrival(float(at_ms), at_ms, event))
+    return arrivals
 
 
 def play(
@@ -94,11 +102,14 @@ def play(
         model = MonitorModel(names, only=only, counts_silence=counts_silence)
         for arrival in arrivals:
             model.add(arrival.event, arrival.now_ms, is_past=arrival.is_past)
+        # Only the times of the last arrival are used, so an empty recording gets a dummy at time 0.
         last = arrivals[-1] if arrivals else Arrival(0.0, 0, Event(1, "", "", "", 0, 0, 0, None, "gone", {}))
-        print("\n".join(frame(model.scene(last.now_ms, last.wall_ms), Look(), *_SIZE)[:-1]).rstrip())
+        lines = frame(model.scene(last.now_ms, last.wall_ms), Look(), *_SIZE)
+        print("\n".join(lines[:-1]).rstrip())  # Without the last line, which lists the keys.
     elif prints is not None:
         printer = prints(max(map(len, names)))
         for arrival in arrivals:
+            # An event of the kind `LOGS` carries a part of a Raft log, for the screen only.
             if arrival.event.kind != LOGS and (not only or arrival.event.node in only):
                 printer.show_event(arrival.event)
         printer.flush()

@@ -61,7 +61,11 @@ class EventPrinter:
 
 
 class ChroniclePrinter(EventPrinter):
-    """Prints the timeline for ``--brief``: each fact once, even if several nodes report it."""
+    """Prints the timeline for ``--brief``: each fact once, even if several nodes report it.
+
+    The `Chronicle` collects the events, and releases a line once its fact is due. Starts and exits of the nodes'
+    processes are not among their events, and come from the supervisor's file.
+    """
 
     kinds = (*sorted(KINDS), "status")
 
@@ -70,7 +74,7 @@ class ChroniclePrinter(EventPrinter):
         self._chronicle = Chronicle(nodes, process_start_ms())
         self._width = max(len(name) for name in (*nodes, CLUSTER))
         self._processes = ProcessLogReader(config)
-        self._processes.past()
+        self._processes.past()  # Skips what was recorded before now.
         self._is_under_honcho = "HONCHO_PROCESS_NAME" in os.environ
         for warning in config.warnings:
             print(f"note: {warning}")
@@ -120,8 +124,9 @@ def watch(config: Config, nodes: Sequence[NodeId], printer: EventPrinter, *, tai
             sources.poller.register(signals.fd, zmq.POLLIN)
             while not (signals.ended or file.is_replaced()):
                 sources.check_cluster()
-                due_ms = CHECK_EVERY_MS if sources.deadline is None else sources.deadline - _now_ms()
-                ready = sources.wait(int(due_ms) + 1)
+                # How long to wait: until the sources have something to do, or else until the next check.
+                wait_ms = CHECK_EVERY_MS if sources.deadline is None else sources.deadline - _now_ms()
+                ready = sources.wait(int(wait_ms) + 1)
                 signals.take()
                 _print_news(sources, ready, printer)
             return not signals.ended
@@ -134,6 +139,7 @@ def _print_news(sources: Sources, ready: list[object], printer: EventPrinter) ->
     for item in news:
         if item.delivery.lost:
             printer.show_lost(item.node, item.delivery.lost)
+        # The first `hidden` events are older than the requested tail.
         for event in item.delivery.events[item.delivery.hidden :]:
             printer.show_event(event)
     printer.flush()

@@ -1,0 +1,209 @@
+"""The choices and the output of single commands, with stand-ins for the cluster."""
+
+import signal
+from types import SimpleNamespace
+from unittest.mock import MagicMock
+
+import pytest
+from msgspec.structs import replace
+
+from tests.cluster.statuses import status
+from zraft import config
+from zraft.cli import config as config_command
+from zraft.cli import key, lease, machine, member, service, verify
+from zraft.cli.catalog import records
+from zraft.cli.common import gateway_options, removal, status_text
+from zraft.cli.job import history
+from zraft.cli.kv import follow, txn_text
+from zraft.cli.monitor import controls, playback
+from zraft.client.job.history import JobRun, PowerOff, PowerOffResult
+from zraft.errors import ConfigError
+from zraft.machines.keys.commands import Key
+from zraft.wire.comparison import Verification
+from zraft.wire.events import Event
+from zraft.wire.requests import Member, Members
+from zraft.wire.scriptlease import LeaseView, RunState, ScriptRun
+
+NODES = "nodes:\n  - {id: n1, peer: 'tcp://127.0.0.1:1', client: 'tcp://127.0.0.1:2', events: 'tcp://127.0.0.1:3'}\n"
+LEADER = status("n1", "leader", 1, "n1")
+MEMBER = Member("n2", "voter", False, None, None, 1, True, False, None)
+
+
+@pytest.fixture
+def settings(tmp_path):
+    return config.load(tmp_path / "cluster.yaml", text=NODES, env={})
+
+
+def client_of(command, monkeypatch):
+    """Return the stand-in that a command's module gets as its client."""
+    kind = MagicMock()
+    kind.return_value.__exit__.return_value = False
+    monkeypatch.setattr(command, "Client", kind)
+    monkeypatch.setattr(command, "client_config", lambda _: None)
+    return kind.return_value.__enter__.return_value
+
+
+def test_catalog_record_is_named_by_a_pair_or_a_uuid():
+    assert records.partition_key(["orders", "2"], None, None, None).partition == ("orders", 2)
+    assert records.partition_key(None, None, None, "u").partition == "u"
+    assert records.producer_key(None, "1", 2, None).producer == (1, 2)
+    assert records.producer_key(None, None, None, "u").producer == "u"
+
+
+@pytest.mark.parametrize(
+    ("is_paused", "is_later", "warning", "questions", "later"),
+    [
+        (False, False, "", [], ""),
+        (False, False, "less safe", [], "later: less safe"),
+        (True, False, "", [], ""),
+        (True, True, "less safe", ["n2 has the job."], ""),
+    ],
+)
+def test_removal_asks_only_if_the_job_may_keep_running(monkeypatch, *, is_paused, is_later, warning, questions, later):
+    leader = replace(LEADER, office=LeaseView("n2", 1, 0, True, paused=is_paused, unbounded=is_paused))
+    statuses = {"n1": leader, "n2": replace(status("n2", "follower", 1, "n1"), has_script=True)}
+    asked = []
+    monkeypatch.setattr(removal, "ask_all", lambda _: (None, statuses))
+    monkeypatch.setattr(removal, "confirm_host_is_off", lambda text, yes: asked.append(text))
+    monkeypatch.setattr(removal, "confirm_removal", lambda text, yes: f"later: {text}")
+    members = Members("n1", 1, 1, False, (MEMBER,))
+    assert removal.confirm(None, members, ["n2"], warning, yes=False, is_later=is_later)[0] == later
+    assert [text.partition(" That run")[0] for text in asked] == questions
+    assert all(text.endswith("; less safe") for text in asked)
+
+
+def test_settings_name_their_nodes_only_if_they_differ():
+    def report(**values):
+        return SimpleNamespace(
+            settings={
+                name: MagicMock(origin="file", __str__=lambda _, text=text: text) for name, text in values.items()
+            }
+        )
+
+    lines = config_command._lines({"n1": report(a="1", b="1"), "n2": report(a="1", b="2")})
+    assert [" ".join(line.split()) for line in lines][1:] == ["a 1 file", "b 1 file (n1)", "b 2 file (n2)"]
+
+
+def test_run_has_optional_json_keys_only_if_they_apply():
+    plain = JobRun("n1", 1, 0)
+    full = plain._replace(cut_short=True, grace_expired=True, power_off=PowerOff("n1", PowerOffResult.UNFINISHED))
+    assert [*history._keys(plain, 1)][-1] == "estimated"
+    assert [*history._keys(full, 1)][-4:] == ["estimated", "cut_short", "grace_expired", "power_off"]
+
+
+def test_member_has_a_note_for_each_oddity():
+    odd = replace(MEMBER, replaces="n0", promote="manual", lost_data=True, too_old=True, priority=2, drained=True)
+    known = Members("n1", 1, 1, False, (odd, replace(MEMBER, priority=1)))
+    assert member._line(MEMBER, known).cells[-1] == ""
+    notes = member._line(odd, known).cells[-1].split("; ")
+    assert [note.split()[0] for note in notes] == ["replaces", "to", "has", "its", "priority", "drained:"]
+
+
+def test_member_has_an_http_endpoint_only_with_a_gateway(settings):
+    listed = replace(MEMBER, endpoints=member.endpoints_of(settings, "n1", None, None, None))
+    keys = member.as_keys(Members("n1", 1, 1, False, (listed, replace(listed, http="http://127.0.0.1:4"))))
+    assert ["http" in each["endpoints"] for each in keys["members"]] == [False, True]
+
+
+def test_verification_has_a_row_for_each_digest():
+    found = Verification(1, ("n1", "n2", "n3"), {"kv": {"n1": "aa", "n2": "bb", "n3": "aa"}}, (), {})
+    assert [line.split() for line in verify.lines(found)[2:]] == [["kv", "aa", "n1", "n3"], ["kv", "bb", "n2"]]
+
+
+@pytest.mark.parametrize(("keys", "text"), [([], "0 keys"), ([b"a"], "1 key")])
+def test_lease_counts_its_keys(monkeypatch, capsys, keys, text):
+    client_of(lease, monkeypatch).leases.view.return_value = SimpleNamespace(left_s=1, ttl_s=2, keys=keys)
+    lease.show("a")
+    assert capsys.readouterr().out.splitlines()[0] == f"lease a: 1 of 2 s left, {text}"
+
+
+def test_only_enabled_machines_are_asked_for_methods(monkeypatch, capsys):
+    client = client_of(machine, monkeypatch)
+    versions = {"jobs": 1, "raw": 2, "new": None}
+    machines = {name: SimpleNamespace(in_force=version) for name, version in versions.items()}
+    client.status.return_value = {"n1": SimpleNamespace(last_applied=1, machines=machines)}
+    client.query.side_effect = [[SimpleNamespace(kind="query", name="size", signature="()")], None]
+    machine.list_machines()
+    assert capsys.readouterr().out.splitlines() == [
+        "jobs  version 1",
+        "  query    size()",
+        "raw  version 2",
+        "new  not enabled; see zraft status",
+    ]
+
+
+def test_key_that_is_sent_to_a_stream_is_new(monkeypatch, capsys):
+    monkeypatch.setattr(key, "client_config", lambda _: None)
+    monkeypatch.setattr(key, "send_key_file", lambda *_, **__: (Key("app", "public", "read"), NODES))
+    key.create("app", role=key.Role.READ, output=key.Path("-"))
+    assert "created the key" in capsys.readouterr().err
+
+
+def test_watch_names_the_revision_of_a_failed_command(monkeypatch, capsys):
+    runner = MagicMock()
+    runner.wait.return_value = SimpleNamespace(how="exit", failure="exit code 3")
+    monkeypatch.setattr(follow, "Runner", lambda *_, **__: runner)
+    change = SimpleNamespace(removed=False, entry=SimpleNamespace(key=b"k", value=b"v", mod_revision=7))
+    before = signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    try:
+        follow.follow([change], ["cmd"], None)
+        assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
+    finally:
+        signal.signal(signal.SIGTERM, before)
+    assert capsys.readouterr().err == "zraft: cmd for revision 7: exit code 3\n"
+
+
+def test_condition_takes_its_operand_by_its_field():
+    assert txn_text.condition('value("k") = "x"') == txn_text.Compare(b"k", "value", "=", b"x")
+    assert txn_text.condition('mod("k") > "-1"') == txn_text.Compare(b"k", "version", "<", txn_text.NUMBER_MAX)
+    assert txn_text.condition('mod("k") = "-1"') == txn_text.Compare(b"k", "version", ">", txn_text.NUMBER_MAX)
+    with pytest.raises(ConfigError, match='not "x"'):
+        txn_text.condition('mod("k") = "x"')
+
+
+@pytest.mark.parametrize(("text", "host"), [("1", "127.0.0.1"), (":1", "0.0.0.0"), ("[::1]:1", "::1")])
+def test_listen_option_has_a_default_host(text, host):
+    assert gateway_options.place_of(text) == (host, 1)
+
+
+@pytest.mark.parametrize(
+    ("url", "listen"),
+    [("http://web:4", ":4"), ("http://localhost:4", "localhost:4"), ("http://[::1]:4", "[::1]:4")],
+)
+def test_gateway_unit_listens_everywhere_only_for_a_host_name(settings, url, listen):
+    settings = replace(settings, nodes=(replace(settings.nodes[0], http=url),))
+    assert f"--listen {listen} " in service.gateway_unit_text(settings, "n1", {}, insecure=True)
+
+
+@pytest.mark.parametrize(
+    ("given", "named"),
+    [({"listen": "4"}, "--listen"), ({"advertise": "http://127.0.0.1:4"}, "--advertise")],
+)
+def test_unit_of_a_node_refuses_options_of_a_gateway(given, named):
+    with pytest.raises(ConfigError, match=f"{named} is an option of a gateway"):
+        service.unit(**given)
+
+
+def test_run_of_the_job_says_why_it_is_not_ready():
+    run = ScriptRun(RunState.RUNS, 1, 0, why_not_ready="slow", restarts=2)
+    assert status_text._run_text(run, is_holder=True).startswith("running, not ready: slow, 2 automatic restarts")
+
+
+def test_controls_offer_to_write(monkeypatch):
+    monkeypatch.setattr(controls.faults, "targets", lambda *_, **__: ["n1"])
+    assert controls.Controls(None).line(SimpleNamespace(is_supervised=True), None).startswith(" W keep writing")
+
+
+def test_earlier_events_arrive_at_the_start_of_a_replay(settings, monkeypatch):
+    events = [Event(1, "zraft", "n1", "b", number, number, 1, None, "gone", {}) for number in (1, 9)]
+    for name in ("read_past", "completed", "LocalRecords"):
+        monkeypatch.setattr(playback, name, MagicMock())
+    monkeypatch.setattr(playback, "merged", lambda _: events)
+    assert [each.wall_ms for each in playback.past_of(settings, 5)] == [5, 9]
+
+
+def test_last_frame_of_a_replay_lacks_the_keys(capsys):
+    playback.play([], ["n1"], None, None, once=True)
+    printed = capsys.readouterr().out
+    assert "NODE" in printed
+    assert "q quit" not in printed
