@@ -1,6 +1,8 @@
 """The choices and the output of single commands, with stand-ins for the cluster."""
 
+import json
 import signal
+from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import MagicMock
 
@@ -9,15 +11,15 @@ from msgspec.structs import replace
 
 from tests.cluster.statuses import status
 from zraft import config
+from zraft.cli import commands, hooks, key, lease, log, machine, member, service, verify
 from zraft.cli import config as config_command
-from zraft.cli import key, lease, machine, member, service, verify
 from zraft.cli.catalog import records
-from zraft.cli.common import gateway_options, removal, status_text
-from zraft.cli.job import history
+from zraft.cli.common import gateway_options, host_options, removal, status_text
+from zraft.cli.job import change_words, editor, history
 from zraft.cli.kv import follow, txn_text
 from zraft.cli.monitor import controls, playback
 from zraft.client.job.history import JobRun, PowerOff, PowerOffResult
-from zraft.errors import ConfigError
+from zraft.errors import ConfigError, NotFound
 from zraft.machines.keys.commands import Key
 from zraft.wire.comparison import Verification
 from zraft.wire.events import Event
@@ -157,6 +159,7 @@ def test_condition_takes_its_operand_by_its_field():
     assert txn_text.condition('value("k") = "x"') == txn_text.Compare(b"k", "value", "=", b"x")
     assert txn_text.condition('mod("k") > "-1"') == txn_text.Compare(b"k", "version", "<", txn_text.NUMBER_MAX)
     assert txn_text.condition('mod("k") = "-1"') == txn_text.Compare(b"k", "version", ">", txn_text.NUMBER_MAX)
+    assert txn_text.condition('mod("k") < "3"') == txn_text.Compare(b"k", "mod_revision", "<", 3)
     with pytest.raises(ConfigError, match='not "x"'):
         txn_text.condition('mod("k") = "x"')
 
@@ -207,3 +210,68 @@ def test_last_frame_of_a_replay_lacks_the_keys(capsys):
     printed = capsys.readouterr().out
     assert "NODE" in printed
     assert "q quit" not in printed
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [("--http", "--http 2379"), ("--http -d", "--http 2379 -d"), ("--http 1", "--http 1"), ("-- a --http",) * 2],
+)
+def test_http_option_gets_the_default_port(typed, meant):
+    assert commands._with_port(["cluster", "up", *typed.split()]) == ["cluster", "up", *meant.split()]
+
+
+@pytest.mark.parametrize("unsaved", [[], ["ZRAFT_LOG_LEVEL"]])
+def test_new_node_lists_unsaved_variables_only_if_there_are_any(settings, monkeypatch, unsaved):
+    monkeypatch.setattr(host_options, "_unsaved", lambda _: unsaved)
+    assert host_options.node_keys(settings, started=True).get("unsaved_variables") == (unsaved or None)
+
+
+@pytest.mark.parametrize(
+    ("mistakes", "finds_descendants", "warnings"),
+    [([], True, ["of commands", "of nodes"]), (["wrong"], False, [hooks._ONLY_GROUPS])],
+)
+def test_hooks_check_looks_further_only_without_mistakes(
+    settings, monkeypatch, capsys, *, mistakes, finds_descendants, warnings
+):
+    monkeypatch.setattr(hooks, "config_to_check", lambda _: settings)
+    monkeypatch.setattr(hooks, "check_hooks", lambda _: (mistakes, []))
+    monkeypatch.setattr(hooks, "check_commands", lambda _: ([], ["of commands"]))
+    monkeypatch.setattr(hooks, "_of_running_nodes", lambda *_, **__: ["of nodes"])
+    monkeypatch.setattr(hooks.family, "can_find_descendants", lambda: finds_descendants)
+    with pytest.raises(ConfigError) if mistakes else nullcontext():
+        hooks.check(as_json=True)
+    assert json.loads(capsys.readouterr().out)["warnings"] == [*settings.warnings, *warnings]
+
+
+@pytest.mark.parametrize("on_failure", [None, "retry"])
+def test_program_has_on_failure_only_if_that_applies(on_failure):
+    settings = MagicMock()
+    settings.hooks.on_failure_of.return_value = on_failure
+    keys = hooks._program_keys(settings, "follower", MagicMock(argv=[__file__]))
+    assert keys.get("on_failure", "absent") == (on_failure or "absent")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "line"),
+    [(["stop.command"], ["stop.command"], "stop's user is now b (was a)"), ([], ["stop.command"], ""), ([], [], "")],
+)
+def test_setting_gets_a_line_only_if_its_hook_stays(old, new, line):
+    assert change_words._line(("stop.user", "a", "b"), SimpleNamespace(old=old, new=new)) == line
+
+
+@pytest.mark.parametrize("as_json", [False, True])
+def test_change_is_described_only_without_json(as_json):
+    speaker = MagicMock(_as_json=as_json)
+    editor.Editor._say_change(speaker, MagicMock(is_changed=False, answers={}))
+    assert speaker.say.called != as_json
+
+
+def test_log_refuses_a_range_beyond_its_end(monkeypatch):
+    monkeypatch.setattr(log, "_open_source", lambda *_: log._Source(log.Log("n1", 1, 3, True), None))
+    with pytest.raises(NotFound, match="its log has 1 to 3"):
+        log.show("n1", first=4)
+
+
+def test_node_block_names_the_command_of_its_job(monkeypatch):
+    monkeypatch.setattr(status_text, "job_of", lambda _: ("./job", 7))
+    assert ["command", "./job", "(pid", "7)"] in [line.split() for line in status_text.block(LEADER)]

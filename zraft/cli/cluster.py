@@ -392,8 +392,7 @@ def logs(
     settings = _supervised(settings, is_named(directory, config_file)) or settings
     names = [member.id for member in settings.nodes]
     node = node and resolve_role(settings, node)
-    # On several hosts, the job may run elsewhere, and its output is then not in these files. This prints a note on
-    # that.
+    # On several hosts, the job may run elsewhere, so that these files lack its output. This function notes that.
     note_job_place = JobPlace(settings, print_note).look if scripts and settings.spans_hosts else lambda: None
     note_job_place()
     if node is not None and node not in (*names, "supervisor"):

@@ -151,8 +151,7 @@ def _environment_notes(config: Config) -> list[str]:
     """Return notes on the variables that the job and its hooks will lack under systemd."""
     inheriting_hooks = [f"hooks.{event}" for event, script in scripts_of(config.hooks).items() if script.inherit_env]
     try:
-        # A job of `-- CMD` has a record with its PATH and the names of its variables, so the note can name the lost
-        # ones.
+        # A job of `-- CMD` has a record with its PATH and the names of its variables, so the note can list them.
         if inheriting_hooks and JobRecord.of(config).path is not None:
             return [*filter(None, [lost_variables_warning(config, _unit_variables(), "a start by systemd")])]
     except ValueError as error:
@@ -189,7 +188,7 @@ def gateway_unit_text(
         # A host name may mean a loopback address on its own host. So for a name, the gateway listens on all interfaces.
         port = place.rpartition(":")[2]
         options = {"--listen": place if is_address else f":{port}", **options}
-    # Without --listen, any bare port gives the default host.
+    # Only the host matters here. Without --listen, the bare port "0" stands in, and gives the default host.
     host, _ = of_gateway.place_of(options.get("--listen", "0"))
     if ("--cert" in options) != ("--key" in options) or ("--client-ca" in options and "--cert" not in options):
         raise ConfigError("TLS needs --cert and --key; give both")

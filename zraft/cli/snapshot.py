@@ -300,11 +300,9 @@ def _with_local_machines(choice: Choice, pieces: Iterator[bytes]) -> Choice:
     saved_machines = contents(pieces, {}).machines
     machines = {name: class_path for name, class_path in here.machines.items() if name in saved_machines}
     config_directory = os.path.dirname(here.path)
-    return (
-        choice.after(machines, [*here.modules.path, *found_in(Path(config_directory), machines)])
-        if machines
-        else choice
-    )
+    if machines:
+        return choice.after(machines, [*here.modules.path, *found_in(Path(config_directory), machines)])
+    return choice
 
 
 def _print_restored(config: Config, snapshot: Snapshot, place: Path) -> None:

@@ -122,8 +122,7 @@ class MemberCleanups:
     def warn_after(self) -> None:
         """Wait until a removed member that had the job has run its cleanup, and warn if that has not succeeded."""
         for node, report in self._reports.items():
-            # The status is from before the removal. A node is "involved" if it held the script lease or was cleaning
-            # up.
+            # By its status before the removal, a node is "involved" if it held the script lease or was cleaning up.
             needs_check = is_involved(self._statuses.get(node)) and node not in self._warned
             if not needs_check or not pending_cleanups.cleanup_hook(report):
                 continue

@@ -237,8 +237,7 @@ class Editor:
             print_note(f"the job is stopped {since_text(stop)}, and no job runs until: zraft job start")
         if self._is_supervised or (reports and not outcome.is_changed):
             return outcome
-        # No supervisor can apply the change, so the user must restart or start the node. Find the command and the
-        # risks.
+        # No supervisor can apply the change, so the user must (re)start the node. Find the command and the risks.
         units = dict.fromkeys(unit_of(status.pid) for name in reports if (status := answers[name]))
         command = f"systemctl restart {' '.join(units)}" if units else self._start_command
         needs_new_unit = job_fields(change.before) != job_fields(change.after)
