@@ -1,6 +1,9 @@
 """Reports a cluster as lines that are printed once: the screen's timeline, the output of hooks, and readiness.
 
 The screen rewrites its lines as it learns more. A printed line cannot be taken back, so each one waits a moment first.
+
+A line is *due* when its wait is over. The lines come from two sources: `timeline` computes its lines again from all
+kept events whenever one is added, and the *final* lines (output, split brain, readiness) are made once.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
@@ -55,7 +58,7 @@ class Chronicle:
         self._statuses: dict[NodeId, Status] = {}
         self._is_ready = False
         self._alarms: dict[NodeId, str] = {}
-        """What each node has last said about other generations."""
+        """The last alarm of each node, so that `_report_split_brain` does not repeat it; empty for none."""
         self._unheard = {*nodes}
         """The nodes that have sent no event yet."""
         self._started: set[NodeId] = set()
@@ -94,21 +97,21 @@ class Chronicle:
         due = {key: line for key, (due_ms, line) in self._timeline_lines.items() if due_ms <= now_ms}
         self._timeline_lines |= {key: (inf, line) for key, line in due.items()}
         lines = [line for due_ms, line in self._final_lines if due_ms <= now_ms] + self._folded(due.values())
-        self._final_lines = [each for each in self._final_lines if each[0] > now_ms]
+        self._final_lines = [(due_ms, line) for due_ms, line in self._final_lines if due_ms > now_ms]
         return sorted(lines, key=lambda line: line.at_ms)
 
     def _wait_for_nodes(self, event: Event, now_ms: float) -> None:
         """Hold the first lines back for as long as one node after another comes up."""
         # The supervisor records a start before the node has one to report.
         if event.kind != "process" and event.node in self._unheard:
+            # The wait starts again for the very first node, and for each further node that comes up during the wait.
             if now_ms < self._held_until_ms or self._unheard == {*self._nodes}:
                 self._await_nodes_until_ms = inf
                 self._held_until_ms = inf
             self._unheard.remove(event.node)
         self._await_nodes_until_ms = min(self._await_nodes_until_ms, now_ms + TOGETHER_MS)
-        self._held_until_ms = min(
-            self._held_until_ms, self._await_nodes_until_ms if self._unheard else now_ms + 2 * SETTLE_MS
-        )
+        release_at_ms = self._await_nodes_until_ms if self._unheard else now_ms + 2 * SETTLE_MS
+        self._held_until_ms = min(self._held_until_ms, release_at_ms)
 
     def _folded(self, due: Iterable[Happening]) -> list[Happening]:
         """Merge the first starts among lines that are due together, so that no later line counts them again."""
@@ -123,7 +126,10 @@ class Chronicle:
         return [*fold_starts(starts), *others]
 
     def _report_split_brain(self, status: Status, wall_ms: int, now_ms: float) -> bool:
-        """Add a line if a node newly reports a split brain, or that it stays out; return whether it reports either."""
+        """Add a line if a node newly reports a split brain, or that it stays out; return whether it reports either.
+
+        A node *stays out* if a forced recovery has left it behind, so that it takes no part in the cluster.
+        """
         sides = split_brain({status.node: status})
         alarm = f"{splitbrain.warning(sides)} See zraft status" if sides else status.stays_out
         if alarm and alarm != self._alarms.get(status.node):
@@ -154,17 +160,22 @@ class Chronicle:
         for key, line in self._lines():
             # These lines wait longer, because an election, or a job that exits at once, makes them needless.
             extra_wait_ms = LEADERLESS_MS if line.kind in ("leaderless", "runs") else 0
-            due_ms = before[key][0] if key in before else now_ms + SETTLE_MS + extra_wait_ms
+            if key in before:
+                due_ms, _ = before[key]
+            else:
+                due_ms = now_ms + SETTLE_MS + extra_wait_ms
             self._timeline_lines[key] = due_ms, line
         if len(self._events) > EVENTS_MAX:
-            self._final_lines += [each for each in self._timeline_lines.values() if each[0] < inf]
+            # Lines that still wait become final. The kept events then yield nothing new, so all count as returned.
+            self._final_lines += [(due_ms, line) for due_ms, line in self._timeline_lines.values() if due_ms < inf]
             del self._events[: -EVENTS_MAX // 2]
             self._timeline_lines = {key: (inf, line) for key, line in self._lines()}
 
     def _lines(self) -> Iterator[tuple[Hashable, Happening]]:
         """Yield the lines, each with a key that stays the same when later events change its time or its words."""
         for line in happenings(self._events, folds=False):
-            yield (line.kind, line.term) if line.term else line, line
+            key = (line.kind, line.term) if line.term else line
+            yield key, line
 
 
 def _output(event: Event, printed: HookEvent) -> Happening:

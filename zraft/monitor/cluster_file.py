@@ -24,6 +24,7 @@ class ClusterFile:
         """The newest valid content of the file."""
         self._changed_ns = _changed_ns(loaded.path)
         self._ask_at = 0.0
+        """When `_is_running` may ask the nodes again."""
         self._lookups = None if loaded.discovery.dns is None else lookups_for(loaded)
 
     def is_replaced(self) -> bool:
@@ -43,7 +44,7 @@ class ClusterFile:
 
     def _read_if_changed(self) -> None:
         now_ns = _changed_ns(self._loaded.path)
-        if now_ns not in (self._changed_ns, 0):
+        if now_ns not in (self._changed_ns, 0):  # The file has changed, and exists.
             self._changed_ns = now_ns
             with suppress(ConfigError):  # It is being written.
                 self._written = load_again(self._loaded.path)

@@ -71,6 +71,7 @@ class ClusterView:
         return [self._row(name, known, now_ms) for name, known in self._nodes.items()]
 
     def _update_role(self, node: NodeId, known: "_NodeView", report: RoleEvent | Status) -> None:
+        """Take in a node's role. A lower term than before means a late event, or an emptied data directory."""
         if report.term < known.term and known.has_reported:
             return
         if report.term < known.term:
@@ -103,8 +104,9 @@ class ClusterView:
         else:
             state = "up" if age <= DOWN_AFTER_MS else "down"
         leads = name == self._leader and known.term == self._leader_term
-        obsolete = known.role == Role.LEADER and not leads
-        return Row(name, state, known.role if state == "up" and not obsolete else None, age)
+        is_deposed = known.role == Role.LEADER and not leads
+        role = known.role if state == "up" and not is_deposed else None
+        return Row(name, state, role, age)
 
 
 class _NodeView:

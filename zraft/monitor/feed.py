@@ -1,6 +1,9 @@
 """Where the screen of ``zraft monitor`` gets its events from: a running cluster, or a recording.
 
 Both return events with the time at which they arrived, so that the screen cannot tell them apart.
+
+A live feed has four sources: the events that the nodes publish, the supervisor's record of their processes, the events
+that were recorded before the monitor began (the *past*), and what the monitor observes itself (`feed_events`).
 """
 
 import time
@@ -119,6 +122,7 @@ class LiveFeed:
         self._processes = ProcessLogReader(config)
         self._logs = LogFeed(config)
         self._look_at = 0.0
+        """When to next read the supervisor's record, the past and the configuration file."""
         self._file = ClusterFile(config)
         self.label = ""
         self.is_outdated = False
@@ -130,6 +134,7 @@ class LiveFeed:
         self._has_supervisor: bool | None = None
         """Whether a supervisor listened when last asked; None before."""
         self._probe_at = 0.0
+        """When to next check whether the supervisor runs."""
         self._past: SimpleQueue[Event | Exception] = SimpleQueue()
         """What a thread has read of the past, or why it could not."""
         Thread(target=self._read_past, args=(list(nodes),), name="history", daemon=True).start()
@@ -144,6 +149,7 @@ class LiveFeed:
 
     def wait(self, timeout_ms: float) -> list[Any]:
         """Sleep until something is readable."""
+        # The times that are left until each deadline. `now()[0]` is the monotonic clock.
         due = [timeout_ms, self._look_at - self.now()[0]]
         if self._sources.deadline is not None:
             due.append(self._sources.deadline - self.now()[0])
@@ -269,8 +275,9 @@ class LiveFeed:
             timeout_s=_TIMEOUT_S,
             keyring=keyring_of(self._config),
         )
-        for event in completed(
+        with_local_records = completed(
             past=past, records=LocalRecords(self._config), nodes=endpoints, kinds=PAST_KINDS, since_ms=since_ms
-        ).events():
+        )
+        for event in with_local_records.events():
             if event.kind == "vote" or is_relevant(event, feed_body(event)):
                 yield redacted(event)  # A gateway may show its page to anybody.

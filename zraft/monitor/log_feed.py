@@ -32,6 +32,7 @@ class LogFeed:
     def __init__(self, config: Config) -> None:
         self._config = config
         self._foci: Sequence[Index] = ()
+        """The older indexes of interest, such as the place where two logs differ."""
         self._wanted_until = 0.0
         self._threads: dict[NodeId, Thread] = {}
         self._events: SimpleQueue[Event] = SimpleQueue()
@@ -59,18 +60,37 @@ class LogFeed:
                 except ZraftError as error:
                     part = LogPart(refusal=str(error))
                 if part is not None and part != before:
-                    before, data, wall_ms = part, msgspec.to_builtins(part), time.time_ns() // 1_000_000
-                    self._events.put(Event(1, self._config.cluster.name, node, "", 0, wall_ms, 0, None, LOGS, data))
+                    before = part
+                    self._events.put(self._event(node, part))
                 # All threads ask at the same moments, so that the rows show the same state of the cluster.
-                time.sleep(REFUSED_S if part and part.refusal else ASK_EVERY_S - time.monotonic() % ASK_EVERY_S)
+                pause_s = REFUSED_S if part and part.refusal else ASK_EVERY_S - time.monotonic() % ASK_EVERY_S
+                time.sleep(pause_s)
+
+    def _event(self, node: NodeId, part: LogPart) -> Event:
+        """Return the event that carries a node's answer to the model."""
+        data = msgspec.to_builtins(part)
+        wall_ms = time.time_ns() // 1_000_000
+        return Event(
+            v=1,
+            cluster=self._config.cluster.name,
+            node=node,
+            boot_id="",
+            seq=0,
+            wall_ms=wall_ms,
+            term=0,
+            role=None,
+            kind=LOGS,
+            data=data,
+        )
 
     def _read(self, node: NodeId) -> LogPart | None:
         """Return the wanted entries of a node; None if it does not answer."""
         if (status := self._ask(node, NEWEST, 0)) is None:
             return None
-        self._config = grown(self._config, [status])
+        self._config = grown(self._config, [status])  # Adds the members that have joined.
         entries = {entry.index: entry for entry in status.log}
         for focus in self._foci:
+            # A focus needs no request if the `AROUND` entries up to it are read already, as far as the log has them.
             is_known = focus in entries and (focus - AROUND + 1 in entries or focus <= status.first_index)
             if not is_known and status.first_index <= focus <= status.last_index:
                 if (older := self._ask(node, AROUND, focus)) is None:
@@ -86,5 +106,5 @@ class LogFeed:
 
 
 def _without_data(entry: EntryView) -> EntryView:
-    """Return an entry without the names of keys, which the role ``monitor`` gets."""
+    """Hide the text of a command. Even for the role ``monitor``, which may not read data, it names the keys."""
     return msgspec.structs.replace(entry, text=HIDDEN) if entry.kind == "command" else entry

@@ -48,7 +48,8 @@ class Box(NamedTuple):
         """The entry as ``zraft log show`` has it, and what has become of it."""
         entry = self.entry
         state = "committed" if entry.committed else "not known to be committed"
-        state += f", in place of an entry of term {self.replaced}" if self.replaced else ""
+        if self.replaced:
+            state += f", in place of an entry of term {self.replaced}"
         kind, text = entry_for_display(entry.kind, entry.text)
         return one_line(f"{entry.index}@{entry.term} ({state})  {kind}  {text}")
 
@@ -92,7 +93,8 @@ class LogGrid(NamedTuple):
     def note(self, row: LogRow) -> str:
         """Return by how much a node is behind; empty if it is healthy, and only lags as replication normally does."""
         behind = self.end - row.last_index
-        lags = not row.node.is_up or row.node.mark == "!" or bool(row.node.behind and row.node.behind > NEWEST)
+        has_trouble = not row.node.is_up or row.node.mark == "!"
+        lags = has_trouble or (row.node.behind or 0) > NEWEST
         return f"{behind:,} behind" if lags and behind and row.last_index else ""
 
 
@@ -164,15 +166,19 @@ class LogTable:
             replaced = {index: term for index, (term, at_ms) in log.replaced.items() if now_ms < at_ms + MARKED_MS}
             boxes = {entry.index: Box(entry, replaced.get(entry.index, 0)) for entry in log.part.entries}
             rows.append(LogRow(node, boxes, log.part.last_index))
-            first_replaced += [min(replaced)] if replaced else []
+            if replaced:
+                first_replaced.append(min(replaced))
+        # An uncommitted entry of an earlier term may still be replaced.
         first_replaceable = [
             min(log.uncommitted)
             for log in logs
             if log.uncommitted and min(log.uncommitted.values()) < self._newest_term
         ]
-        grid = LogGrid(rows, (), next((log.part.refusal for log in logs if log.part.refusal), ""))
+        refusal = next((log.part.refusal for log in logs if log.part.refusal), "")
+        grid = LogGrid(rows, (), refusal)
         lagging_ends = [row.last_index for row in rows if grid.note(row)]
-        return grid._replace(foci=[*dict.fromkeys((*first_replaceable, *first_replaced, *lagging_ends))][:FOCI_MAX])
+        unique_foci = list(dict.fromkeys((*first_replaceable, *first_replaced, *lagging_ends)))
+        return grid._replace(foci=unique_foci[:FOCI_MAX])
 
 
 def _replacement_text(lost: Mapping[Index, Term], now: Mapping[Index, EntryView]) -> str:

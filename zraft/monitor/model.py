@@ -7,7 +7,7 @@ down. The events that nodes have recorded lack that status, so the model derives
 """
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -108,6 +108,10 @@ class MonitorModel:
     `only`, unless empty, limits the nodes that are shown; the cluster's status always covers all nodes. With
     `counts_silence`, a node that is silent for some seconds counts as down. That is wrong for recorded events, which
     lack the periodic status.
+
+    `add` sorts each event into the state: what the nodes say of themselves, what the supervisor says of their
+    processes, and the history. `scene` then combines the first two into one status for each node, judges the cluster
+    by those, and builds the rows.
     """
 
     def __init__(self, nodes: Iterable[NodeId], *, only: Iterable[NodeId] = (), counts_silence: bool = True) -> None:
@@ -115,6 +119,7 @@ class MonitorModel:
         self._nodes = list(nodes)
         self._only = frozenset(only)
         self._counts_silence = counts_silence
+        # What the nodes and the supervisor say of the present.
         self._statuses: dict[NodeId, Status] = {}
         self._status_arrived_at: dict[NodeId, float] = {}
         """When each status arrived."""
@@ -125,11 +130,13 @@ class MonitorModel:
         """When the supervisor recorded each of `_processes`, in milliseconds since 1970."""
         self._gone: dict[NodeId, NodeId] = {}
         """Disconnected nodes, until their next event; each with the node that now has its address, if any."""
+        # The history, and what is derived from it.
         self._events = _EventBuffer()
         self._votes = _EventBuffer()
         self._happened: list[Happening] | None = None
         """The cached timeline; None if it must be computed again."""
         self._leader_before: NodeId | None = None
+        """The leader before the newest one."""
         self._last_indexes: deque[tuple[float, int]] = deque(maxlen=8)
         """The last index of the leader's log in its recent statuses, each after the time of its arrival."""
         self._leaderless_since: float | None = None
@@ -142,8 +149,10 @@ class MonitorModel:
         """The log entry that has made them the members."""
         self._begun_ms: float | None = None
         """When a scene was first asked for."""
+        # The panes for log entries and for output.
         self._logs = LogTable()
         self._tails = Tails()
+        # The supervisor.
         self._has_supervisor = False
         """Whether the supervisor is known to run. Unlike `_is_supervised`, it is False while that is unknown."""
         self._is_supervised = True
@@ -170,13 +179,13 @@ class MonitorModel:
                 self._has_supervisor = body.runs
             case LogPart():
                 self._logs.add(event, body, now_ms)
-            case GoneEvent():
+            case GoneEvent():  # `reached` is the other node that answers at this node's address, if any.
                 self._gone[event.node] = body.reached or self._gone.get(event.node, "")
             case ProcessEvent():
                 if not is_past:
                     self._update_process(event, body)
                 self._keep(Decoded(event, body), is_past=is_past)
-            case None:
+            case None:  # The event is of an unknown kind, or its data is invalid.
                 is_from_node = event.kind != "process" and event.kind not in OWN_TYPES
                 if is_from_node and not is_past:  # Whatever it says, it shows that the node is up.
                     self._update_node(event, body, now_ms)
@@ -189,6 +198,7 @@ class MonitorModel:
         """Update the state of a node's process from an event of the supervisor."""
         before = self._processes.get(event.node, ProcessState("running"))
         has_started = change.what == "started"
+        # A start keeps the reason for which the process before it has ended.
         reason = before.reason if has_started else change.reason or ""
         restarts = change.planned or (has_started and before.state == "restarting")
         state = "restarting" if restarts else _PROCESS_STATES.get(change.what, change.what)
@@ -236,33 +246,31 @@ class MonitorModel:
         verdict = self._judge(statuses, now_ms, wall_ms)
         members = self._known_members
         present = frozenset(members or self._nodes)
-        cuts = {
-            name: present & {*status.cut_off_from} for name in present if (status := statuses.get(name)) is not None
-        }
-        groups = groups_of({**dict.fromkeys(present, frozenset()), **cuts}) if any(cuts.values()) else []
+        groups = _partition(present, statuses)
         # A process that was stopped stays so, also if the supervisor has gone since.
         stopped = {name: process for name, process in self._processes.items() if process.state == "stopped"}
         processes = {**stopped, **self._known_processes}
-        cluster = Cluster(
-            statuses, processes, groups if len(groups) > 1 else [], members, voter_count(statuses, members)
-        )
+        cluster = Cluster(statuses, processes, groups, members, voter_count(statuses, members))
+        # A former member has a row only while it answers.
         shown = [name for name in self._nodes if not members or name in members or statuses[name] is not None]
         nodes = [node_row(name, self._seen(name, rows[name]), cluster) for name in shown]
         chosen = [row for row in nodes if not self._only or row.name in self._only]
         happened = self._happened
+        if self._logs.happened:
+            happened = sorted([*happened, *self._logs.happened], key=lambda each: each.at_ms)
         return Scene(
-            wall_ms,
-            verdict,
-            nodes,
-            sorted([*happened, *self._logs.happened], key=lambda each: each.at_ms) if self._logs.happened else happened,
-            merged_elections([], (each.event for each in self._votes.all())),
-            [list(group) for group in cluster.groups],
-            chosen,
-            cluster.voter_count.voters.majority,
-            len(cluster.voter_count.voters.names),
-            self._logs.grid(chosen, now_ms),
-            self._has_supervisor,
-            self._tails.lines() if self._counts_silence else None,
+            wall_ms=wall_ms,
+            verdict=verdict,
+            nodes=nodes,
+            happened=happened,
+            elections=merged_elections([], (each.event for each in self._votes.all())),
+            groups=[list(group) for group in cluster.groups],
+            rows=chosen,
+            majority=cluster.voter_count.voters.majority,
+            voters=len(cluster.voter_count.voters.names),
+            logs=self._logs.grid(chosen, now_ms),
+            is_supervised=self._has_supervisor,
+            lines=self._tails.lines() if self._counts_silence else None,
         )
 
     @property
@@ -278,12 +286,16 @@ class MonitorModel:
     def _seen(self, name: NodeId, row: Row) -> Seen:
         age_s = None if row.age_ms is None else row.age_ms / 1_000
         return Seen(
-            self._behind(name), age_s, self._statuses.get(name), row.state == "stopped", self._gone.get(name, "")
+            behind=self._behind(name),
+            age_s=age_s,
+            status=self._statuses.get(name),
+            has_stopped=row.state == "stopped",
+            reached=self._gone.get(name, ""),
         )
 
     def _follow_recorded_process(self, node: NodeId, what: str, reason: str) -> None:
         """Handle a recorded event of the supervisor: after a start or an exit, the node's old status is void."""
-        self._is_supervised = reason != LOST
+        self._is_supervised = reason != LOST  # `LOST` says that the supervisor itself has ended.
         if what not in ("paused", "resumed"):
             self._statuses.pop(node, None)
             self._job_runs.pop(node, None)
@@ -315,6 +327,7 @@ class MonitorModel:
         is_silent = row.state == "stopped" or (self._counts_silence and row.state != "up") or name in self._gone
         if status is None or is_silent or (process is not None and process.state != "running"):
             return None
+        # The row hides a deposed leader by comparing terms, which needs live events of a single generation.
         role = row.role if self._counts_silence and not self._has_generations else status.role
         age_s = (now_ms - self._status_arrived_at[name]) / 1_000
         script = status.script
@@ -327,7 +340,10 @@ class MonitorModel:
 
     @property
     def _has_generations(self) -> bool:
-        """Whether the nodes are of several generations, whose terms and indexes cannot be compared."""
+        """Whether the nodes are of several generations, whose terms and indexes cannot be compared.
+
+        Each forced recovery of a cluster starts a new generation.
+        """
         return len({each.generation for each in self._statuses.values() if each.last_index}) > 1
 
     def _judge(self, statuses: Mapping[NodeId, Status | None], now_ms: float, wall_ms: int) -> Verdict:
@@ -339,6 +355,7 @@ class MonitorModel:
         if self._last_led_ms is not None:
             lasted_s = max(0.0, (wall_ms - self._last_led_ms) / 1_000)
         previous_leader = self._leader_before if has_new_leader else None
+        # Until the first status arrives, a live cluster gets a moment to answer.
         if not self._status_arrived_at and self._counts_silence and self._begun_ms is None:
             self._begun_ms = now_ms
         if not self._status_arrived_at and self._begun_ms is not None and now_ms - self._begun_ms < ASKING_MS:
@@ -360,6 +377,18 @@ class MonitorModel:
         if status is None or not earlier or self._has_generations:
             return None
         return max(0, earlier[-1] - status.last_index)
+
+
+def _partition(nodes: frozenset[NodeId], statuses: Mapping[NodeId, Status | None]) -> Sequence[Sequence[NodeId]]:
+    """Return the groups of nodes that reach each other, if fault injection has partitioned them; else empty."""
+    cuts: dict[NodeId, frozenset[NodeId]] = {}
+    for name in nodes:
+        status = statuses.get(name)
+        cuts[name] = frozenset() if status is None else nodes & {*status.cut_off_from}
+    if not any(cuts.values()):
+        return []
+    groups = groups_of(cuts)
+    return groups if len(groups) > 1 else []
 
 
 def _unknown(name: NodeId) -> Status:
@@ -394,4 +423,5 @@ def _script_run(run: HookEvent) -> ScriptRun | None:
         return ScriptRun("done", run.term, 0, end.ending, is_bundled=run.is_bundled)
     how = f"killed, since its {end.describe()}" if end.is_lost else end.ending
     output = f"health check: {run.check_output}" if run.check_output else run.output
-    return ScriptRun("failed" if end.result is Result.FAILED else "ended", run.term, 0, how, output)
+    state = "failed" if end.result is Result.FAILED else "ended"
+    return ScriptRun(state, run.term, 0, how, output)

@@ -1,7 +1,12 @@
 """What the screen of ``zraft monitor`` says about one node.
 
-A row has a *mark* (one character), a *state* (one word) and an explanation, `about`. Several functions here return
-these as a tuple.
+A row has a *mark* (one character; see `NodeRow.mark`), a *state* (one word) and an explanation, `about`.
+
+A *recovery* forces a cluster that has lost its quorum to go on with fewer nodes, as a new *generation*. The nodes of
+one generation are a *side*. A node that a recovery has left behind *stays out*: it takes no part until it is replaced.
+
+Of the job, a `JobState` is the assessment, and its `facts` are the reports on which that rests. A `Run` is one run of
+the job, and its `told` is what the node has reported of that run.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -107,6 +112,14 @@ class Seen(NamedTuple):
     """The node that answers at its address; empty if none does."""
 
 
+class _Summary(NamedTuple):
+    """The three fields of `NodeRow` that sum up a node that answers."""
+
+    mark: str
+    state: str
+    about: str
+
+
 def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
     """Return what to say about a node."""
     status = cluster.statuses[name]
@@ -114,28 +127,33 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
         state, about = _down(seen, cluster.processes.get(name))
         mark = "!" if state in ("DOWN", "FAILED") else " "
     else:
-        mark, state, about = _among_sides(status, cluster) or _up(status, cluster)
+        mark, state, about = _after_recovery(status, cluster) or _up(status, cluster)
         mark, about = _with_fitness(name, mark, about, cluster)
         floating_ips = " ".join(each.address for each in status.floating_ips or () if each.is_here)
-        about = "; ".join(filter(None, (floating_ips and f"has {floating_ips}", about)))
+        if floating_ips:
+            about = _prefixed(f"has {floating_ips}", about)
     behind = None if state == "LEADER" else seen.behind
     hosts = hosts_of([seen.status, *cluster.statuses.values()])
     about = with_hosts(about, hosts)
     host = hosts.get(name, "")
     condition = conditions_of(cluster.statuses.values()).get(name)
-    is_unfit = troubles_of(cluster.statuses.values()).get(name)
+    why_unfit = troubles_of(cluster.statuses.values()).get(name)
     if condition is None:
         fitness = ""
     elif condition.is_drained:
         fitness = "drained"
     else:
-        fitness = "unfit" if is_unfit else ""
-    known = status or seen.status
-    return NodeRow(name, mark, state, behind, seen.age_s, known, about, host, status is not None, fitness)
+        fitness = "unfit" if why_unfit else ""
+    last_status = status or seen.status
+    return NodeRow(name, mark, state, behind, seen.age_s, last_status, about, host, status is not None, fitness)
 
 
 def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tuple[str, str]:
-    """Return mark and explanation with the node's drain, its priority, and its fault unless it has a worse one."""
+    """Return `mark` and `about`, extended by what decides whether the node may run the job.
+
+    The reason why the node is unfit replaces the explanation, unless the row is already marked as bad. The node's drain
+    or its priority comes before the explanation.
+    """
     conditions = conditions_of(cluster.statuses.values())
     if (own := conditions.get(name)) is None:
         return mark, about
@@ -143,7 +161,13 @@ def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tupl
         mark = "!"
         about = f"unfit: {for_display(fault)}"
     priority = f"priority {own.priority}" if priorities_differ(conditions) else ""
-    return mark, "; ".join(filter(None, ("drained" if own.is_drained else priority, about)))
+    prefix = "drained" if own.is_drained else priority
+    return mark, _prefixed(prefix, about)
+
+
+def _prefixed(prefix: str, about: str) -> str:
+    """Join two texts with a semicolon. Either may be empty."""
+    return "; ".join(text for text in (prefix, about) if text)
 
 
 def _down(seen: Seen, process: ProcessState | None) -> tuple[str, str]:
@@ -156,56 +180,71 @@ def _down(seen: Seen, process: ProcessState | None) -> tuple[str, str]:
     if seen.has_stopped:
         return "stopped", "exited"
     if process is not None:
-        return ("DOWN", f"{process.reason}; restarting") if process.reason else ("starting", "")
-    return "DOWN", "no contact yet" if seen.age_s is None else "no contact"
+        # The supervisor has started the process. It has a reason if an earlier process has ended.
+        if process.reason:
+            return "DOWN", f"{process.reason}; restarting"
+        return "starting", ""
+    about = "no contact yet" if seen.age_s is None else "no contact"
+    return "DOWN", about
 
 
-def _among_sides(status: Status, cluster: Cluster) -> tuple[str, str, str] | None:
-    """Return mark, state and explanation of a node that a recovery has set apart from others; else None."""
+def _after_recovery(status: Status, cluster: Cluster) -> _Summary | None:
+    """Return the summary of a node that a recovery has set apart from others; None for any other node."""
     state = "LEADER" if status.role == Role.LEADER else role_word(status.role)
     if status.stays_out:
-        return "!", STAYS_OUT, "not serving; see zraft status"
+        return _Summary("!", STAYS_OUT, "not serving; see zraft status")
     if split_brain(cluster.statuses):
-        return "!", state, f"{SPLIT_BRAIN}{f': side of {status.leader}' if status.leader else ''}"
-    is_apart = status.last_index and status not in main_side(cluster.statuses.values())
-    return ("!", state, OTHER_GENERATION) if is_apart else None
+        side = f": side of {status.leader}" if status.leader else ""
+        return _Summary("!", state, f"{SPLIT_BRAIN}{side}")
+    has_log = status.last_index != 0
+    if has_log and status not in main_side(cluster.statuses.values()):
+        return _Summary("!", state, OTHER_GENERATION)
+    return None
 
 
-def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
-    """Return mark, state and explanation of a node that answers."""
+def _up(status: Status, cluster: Cluster) -> _Summary:
+    """Return the summary of a node that answers. The first case that applies wins."""
+    # The nodes that this one reaches in a partition, including itself; empty if there is no partition.
     group = next((group for group in cluster.groups if status.node in group), ())
     leaders = [node for node, each in cluster.statuses.items() if each is not None and each.role == Role.LEADER]
     voters = cluster.voter_count.voters
     if cluster.members and status.node not in cluster.members and status.last_index > 0:
-        return " ", "removed", "no longer a member; it can be stopped"
+        return _Summary(" ", "removed", "no longer a member; it can be stopped")
     if group and (not voters.has_majority(group) or (leaders and leaders[0] not in group)):
         others = " ".join(node for node in group if node != status.node)
         reached = f"only {others}" if others else "no other node"
-        return "!", "ISOLATED", f"not serving; reaches {reached}"
+        return _Summary("!", "ISOLATED", f"not serving; reaches {reached}")
     if status.differences and status.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE):
         state = "LEADER" if status.role == Role.LEADER else str(status.role)
-        return "!", state, f"DIVERGED in {', '.join(each.machine for each in status.differences)}"
+        machines = ", ".join(each.machine for each in status.differences)
+        return _Summary("!", state, f"DIVERGED in {machines}")
     if status.role == Role.LEADER:
         is_bad, about = _leader(status, cluster)
-        return "!" if is_bad else "*", "LEADER", about
+        mark = "!" if is_bad else "*"
+        return _Summary(mark, "LEADER", about)
     if status.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
-        up = [node for node in group or cluster.voter_count.answering if node in cluster.voter_count.answering]
-        obtainable = "" if voters.has_majority(up) else f", can get {len(up)}"
-        return "?", role_word(status.role), f"needs {voters.majority} votes{obtainable}"
-    why = for_display(str(cluster.voter_count.stalled.get(status.node, "")))
-    return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status, cluster)
+        answering = cluster.voter_count.answering
+        reachable = group or answering
+        possible_votes = [node for node in reachable if node in answering]
+        shortfall = "" if voters.has_majority(possible_votes) else f", can get {len(possible_votes)}"
+        return _Summary("?", role_word(status.role), f"needs {voters.majority} votes{shortfall}")
+    why_stalled = for_display(str(cluster.voter_count.stalled.get(status.node, "")))
+    mark = " " if status.healthy and not why_stalled else "!"
+    return _Summary(mark, str(status.role or "-"), why_stalled or _about(status, cluster))
 
 
 def _leader(status: Status, cluster: Cluster) -> tuple[bool, str]:  # noqa: PLR0911 - a return for each state
     """Return whether to mark the leader's row as bad, and what the job does."""
     job = job_among(cluster.voter_count)
-    if job.facts.leader is not status:  # It is deposed, and does not know that yet.
+    if job.facts.leader is not status:  # Another node leads by now, and this one does not know that yet.
         return False, _about(status, cluster)
     if status.script and status.script.finishing and job.severity is not Severity.FAILING:
         return job.is_paused, _about(status, cluster)
+    # To wait for the end of another node's script lease is normal after a failover, so it is not marked as bad.
     awaits_lease = job.cause is Cause.SLOW_HANDOVER and job.facts.lease.node not in (None, "", status.node)
     if job.fault is not None or job.is_paused:
-        return job.is_paused or not awaits_lease, _fault_text(job, job.facts.runs.get(status.node))
+        is_bad = job.is_paused or not awaits_lease
+        return is_bad, _fault_text(job, job.facts.runs.get(status.node))
     if job.facts.lease.waits_for:
         return False, f"waiting for {for_display(job.facts.lease.waits_for)}"
     if job.run is None:
@@ -220,7 +259,7 @@ def _fault_text(job: JobState, own: Run | None) -> str:
     """Return the fault of the job for the leader's row. `own` is the job's last run on the leader."""
     if job.fault is None:
         return "hooks are paused"
-    if job.cause is Cause.RUN_FAILED and own is not None and own.node in job.fault.others:
+    if job.cause is Cause.RUN_FAILED and own is not None and own.node in job.fault.others:  # It failed here too.
         retry_ms = own.told.retry_ms
         return "job failed" if retry_ms is None else f"job failed; retry in {spoken(retry_ms / 1_000)}"
     return CAUSE_WORDS[job.fault.cause].format(

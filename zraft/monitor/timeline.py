@@ -4,6 +4,8 @@ An election makes thirty events on five nodes, and is one line here: who leads, 
 the leader before. Lines that would repeat themselves are folded into one.
 
 Each function ``_of_X`` makes the lines about one subject. The functions under "folding" merge repeated lines.
+
+The *bundled* leader hook is the one that zraft runs if the user has no job. It gets a line only if it fails.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -43,8 +45,19 @@ CLUSTER = "--"
 """Stands for all nodes in the place of a name."""
 KINDS = frozenset(
     (
-        *("role", "candidacy", "transfer", "hook", "started", "stopping", "process", "fault", "membership"),
-        *("data_lost", "difference", "violation", "job"),
+        "role",
+        "candidacy",
+        "transfer",
+        "hook",
+        "started",
+        "stopping",
+        "process",
+        "fault",
+        "membership",
+        "data_lost",
+        "difference",
+        "violation",
+        "job",
     )
 )
 """The kinds of events from which `happenings` learns."""
@@ -94,17 +107,17 @@ def happenings(events: Iterable[Event | Decoded], *, folds: bool = True) -> list
         for event, body in others
         if isinstance(body, StartedEvent)
     ]
-    found = [
-        *_of_leaders([each.period for each in judged_periods([], ordered)], ordered),
-        *_of_scripts(ordered),
-        *_of_links(ordered),
-        *_of_members(ordered),
-        *(_fold_restarts(restarts) if folds else restarts),
-        *(fold_starts(starts) if folds else starts),
-        *(_of_difference(event, body) for event, body in ordered if isinstance(body, DifferenceEvent)),
-        *(_of_stop(event, body) for event, body in ordered if isinstance(body, JobEvent)),
-        *(line for each in others if (line := _of_node(each, each.event.node in supervised)) is not None),
-    ]
+    periods = [each.period for each in judged_periods([], ordered)]
+    found = [*_of_leaders(periods, ordered), *_of_scripts(ordered), *_of_links(ordered), *_of_members(ordered)]
+    if folds:
+        found += [*_fold_restarts(restarts), *fold_starts(starts)]
+    else:
+        found += [*restarts, *starts]
+    found += [_of_difference(event, body) for event, body in ordered if isinstance(body, DifferenceEvent)]
+    found += [_of_stop(event, body) for event, body in ordered if isinstance(body, JobEvent)]
+    for each in others:
+        if (line := _of_node(each, each.event.node in supervised)) is not None:
+            found.append(line)
     found.sort(key=lambda each: each.at_ms)
     return _fold(found) if folds else found
 
@@ -170,6 +183,7 @@ def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
             if is_bad and (text := _script_end(run)) is not None:
                 yield Happening(at_ms, event.node, text, is_bad=True)
             continue
+        # A run is identified by its node, by the process that has ordered it, and by its number in that process.
         key = event.node, run.life or event.boot_id, run.seq
         if run.state == HookState.STARTED:
             running[key] = Happening(at_ms, event.node, "job started", "runs")
@@ -178,7 +192,8 @@ def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
         if begun is not None and at_ms - begun.at_ms >= QUICK_MS:
             yield begun
         if (text := _script_end(run)) is not None:
-            yield Happening(at_ms, event.node, text, "failed" if is_bad else "", is_bad)
+            kind = "failed" if is_bad else ""
+            yield Happening(at_ms, event.node, text, kind, is_bad)
     yield from running.values()
 
 
@@ -227,19 +242,24 @@ def _planned_end(run: HookEvent) -> str:
     """Return how the job ended in a planned stop."""
     if remark := end_remark(cut_short=run.cut_short, grace_expired=run.grace_expired):
         return f"job ended: {remark}"
-    return f"job finished before {cause_text(run.planned_stop)}{', which was called off' if run.called_off else ''}"
+    called_off = ", which was called off" if run.called_off else ""
+    return f"job finished before {cause_text(run.planned_stop)}{called_off}"
 
 
 # -- links and members -------------------------------------------------------------------------------------------------
 
 
 def _of_links(events: Iterable[Decoded]) -> Iterator[Happening]:
-    """Yield the cuts that tests make in the network. All nodes report each one within a moment."""
-    lost: dict[NodeId, frozenset[NodeId]] = {}
+    """Yield the cuts that fault injection makes in the network.
+
+    All nodes report each cut within a moment. So the reports within `QUICK_MS` are one line, with the time of the first
+    report and the text of the last.
+    """
+    lost: dict[NodeId, frozenset[NodeId]] = {}  # For each node, the nodes from which it is cut off.
     last: Happening | None = None
     for event, body in events:
         match body:
-            case MembershipEvent() if not body.outgoing:
+            case MembershipEvent() if not body.outgoing:  # A change of the members is complete.
                 members = {*body.voters, *body.learners}
                 lost = {node: others & members for node, others in lost.items() if node in members}
                 continue
@@ -314,16 +334,17 @@ def _split_restarts(events: Sequence[Decoded], *, looks_ahead: bool) -> tuple[li
     The supervisor marks the restarts that it was asked for. With `looks_ahead`, a clean stop that a start follows is
     a restart too.
     """
-    stops: dict[NodeId, list[Decoded]] = {}
-    restarts: list[list[Decoded]] = []
+    stops: dict[NodeId, list[Decoded]] = {}  # For each node that has stopped cleanly, the events of that stop.
+    restarts: list[list[Decoded]] = []  # The events of each possible restart.
     for each in events:
         event, body = each
         steps_so_far = stops.get(event.node)
         match body:
             case StartedEvent() if steps_so_far:
                 del stops[event.node]
-                is_stop_order = any(map(_is_stop_order, steps_so_far))
-                if event.wall_ms - steps_so_far[0].event.wall_ms < (TOGETHER_MS if is_stop_order else RESTART_MS):
+                was_told_to_stop = any(map(_is_supervisor_stop, steps_so_far))
+                limit_ms = TOGETHER_MS if was_told_to_stop else RESTART_MS
+                if event.wall_ms - steps_so_far[0].event.wall_ms < limit_ms:
                     restarts.append([*steps_so_far, each])
             case ProcessEvent(what="started"):
                 continue
@@ -342,11 +363,12 @@ def _split_restarts(events: Sequence[Decoded], *, looks_ahead: bool) -> tuple[li
     return sorted(lines), [each for each in events if id(each) not in used]
 
 
-def _is_stop_order(each: Decoded) -> bool:
+def _is_supervisor_stop(each: Decoded) -> bool:
     return isinstance(each.body, ProcessEvent) and each.body.what == "stopped"
 
 
 def _shows_restart(each: Decoded) -> bool:
+    """Return whether an event shows that a stop is part of a restart: it was ordered as one, or a start follows."""
     is_restart_order = isinstance(each.body, ProcessEvent) and each.body.planned
     return is_restart_order or isinstance(each.body, StartedEvent)
 
@@ -365,7 +387,8 @@ def _fold_restarts(lines: Sequence[Happening]) -> Iterator[Happening]:
             groups.append([line])
     for first, *more in groups:
         nodes = " ".join(each.node for each in (first, *more))
-        yield first._replace(node=CLUSTER, text=f"{nodes} restarted") if more else first
+        line = first._replace(node=CLUSTER, text=f"{nodes} restarted") if more else first
+        yield line
 
 
 def _of_difference(event: Event, difference: DifferenceEvent) -> Happening:
@@ -384,7 +407,10 @@ def fold_starts(starts: Iterable[Happening]) -> Iterator[Happening]:
             groups.append([line])
     for group in groups:
         nodes = {line.node for line in group}
-        yield group[-1] if len(nodes) == 1 else Happening(group[0].at_ms, CLUSTER, f"{len(nodes)} nodes started")
+        if len(nodes) == 1:
+            yield group[-1]
+        else:
+            yield Happening(group[0].at_ms, CLUSTER, f"{len(nodes)} nodes started")
 
 
 def _of_process(event: Event, what: str, reason: str) -> Happening | None:
@@ -397,7 +423,9 @@ def _of_process(event: Event, what: str, reason: str) -> Happening | None:
         "resumed": "resumed",
     }
     kind = "down" if what == "ended" else ""
-    return Happening(event.wall_ms, event.node, texts[what], kind, what != "resumed") if what in texts else None
+    if what in texts:
+        return Happening(event.wall_ms, event.node, texts[what], kind, what != "resumed")
+    return None
 
 
 # -- folding -----------------------------------------------------------------------------------------------------------
@@ -419,7 +447,10 @@ def _fold(lines: Sequence[Happening]) -> list[Happening]:
 
 
 def _what_repeats(line: Happening) -> tuple[str, str]:
-    """Return what lines have in common that may be folded."""
+    """Return the key under which adjacent lines may be folded: the kind of the loop, and its node if it has one.
+
+    A failing job alternates with elections, on any node. The crashes of one node alternate with its starts.
+    """
     if line.kind in ("leads", "failed"):
         return "failed", ""
     return ("down", line.node) if line.kind in ("down", "started") else ("", "")
