@@ -35,7 +35,7 @@ from zraft.replica.upgrades.migration import Migrations
 
 
 class Parts(msgspec.Struct):
-    """All that a `Replica` drives beside the Raft core."""
+    """All that a `Replica` drives beside the Raft core. Each part's own module explains it."""
 
     generations: Generations
     moves: Moves
@@ -159,8 +159,9 @@ def _job_parts(
         log=environment.log,
         past=stored.runs,
     )
+    # The `hook` events of earlier processes: those that the node has recorded, and those of a guard without its node.
     past = [*stored.runs.recorded, *stored.runs.alone]
-    return lease, Placement(
+    placement = Placement(
         raft=raft,
         machines=stored.machines,
         scheduler=scheduler,
@@ -169,6 +170,7 @@ def _job_parts(
         past=past,
         differs=differs,
     )
+    return lease, placement
 
 
 def schedules(
@@ -177,6 +179,10 @@ def schedules(
     """Return the schedule of a leader under the key True, and that of any other node under False.
 
     The early parts run before the core's `Ready` is carried out, and the late ones after the jobs of the `Worker`.
+
+    The first argument of a `Part` is the function to call in a turn, and the second returns when that is due next.
+    Either may be None. A turn that has nothing else to do is *quiet*, and skips the parts, unless the `polls` of one
+    returns True or its `due_at` has passed.
     """
     pending = parts.pending
     tasks = parts.leader_tasks

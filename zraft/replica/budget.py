@@ -54,7 +54,7 @@ class Worker:
             if (first := self._next_ready(0)) is None:
                 return False
             work = self._run_rounds(first)
-        for _ in work:
+        for _ in work:  # Each step runs the jobs up to their next `yield`.
             if is_late():
                 self._rounds = work
                 return True

@@ -22,7 +22,8 @@ class CommitRecord:
         self._disk = disk
         self._noted = max(stored, raft.log.commit_index)
         """The newest commit index that was found on disk or passed to it."""
-        is_known = stored > 0 or 0 < raft.log.commit_index == raft.log.last_index
+        # Without a stored index, the commit index is known only if the log ends with its snapshot.
+        is_known = stored > 0 or (raft.log.commit_index > 0 and raft.log.commit_index == raft.log.last_index)
         self._readable_from: float = self._noted if is_known else inf
         """The index that stale reads wait for. If the disk has none, it is infinite until a leader tells one."""
         self.deadline = inf
@@ -31,7 +32,7 @@ class CommitRecord:
     def turn(self, now: float) -> None:
         """Pass a new commit index to the disk, and have it flushed once the node is idle."""
         log = self._log
-        has_new_durable_commit = log.commit_index > self._noted < log.stable_index
+        has_new_durable_commit = log.commit_index > self._noted and log.stable_index > self._noted
         if has_new_durable_commit:
             index = self._noted = min(log.commit_index, log.stable_index)
             self._readable_from = min(self._readable_from, index)

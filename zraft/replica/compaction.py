@@ -58,7 +58,12 @@ PAUSE_FACTOR = 2
 
 
 class Compaction:
-    """Schedules, sends and installs the snapshots of one node. `bytes_min` is the shortest period."""
+    """Schedules, sends and installs the snapshots of one node. `bytes_min` is the shortest period.
+
+    A snapshot becomes due by the length of the log, or by the *effort*, which counts the work of applying entries. It
+    then waits for the next heartbeat, or for `deadline`. `take` starts it, and `handle_disk_events` learns the result.
+    After a failure, `deadline` is the time of the next attempt.
+    """
 
     def __init__(
         self,
@@ -137,6 +142,7 @@ class Compaction:
     def _is_due(self, after_heartbeat: bool) -> bool:
         """Return whether a snapshot is due, and a heartbeat has just passed. Without one, set `deadline` instead."""
         effort = self._machines.effort - self._effort_at_start
+        # Neither the length of the log nor the effort calls for a snapshot.
         if self._machines.log_bytes < self._due_at and (effort < EFFORT_MIN or effort < self._size // BYTES_PER_EFFORT):
             return False
         if not after_heartbeat and self.deadline == math.inf:
@@ -157,7 +163,8 @@ class Compaction:
         period = self._bytes_min
         wanted = max(self._size, min(SIZES_PER_PERIOD * self._size, STRETCH_MAX * self._bytes_min))
         while period < wanted:
-            period += period // (2 if period < LARGE_PERIOD_BYTES else 8)
+            divisor = 2 if period < LARGE_PERIOD_BYTES else 8
+            period += period // divisor
         return period
 
     def _next_due_at(self) -> int:
@@ -166,6 +173,7 @@ class Compaction:
         members = self._raft.memberships.current.members
         place = members.index(self._raft.id) if self._raft.id in members else 0
         stagger_bytes = period * place // max(1, len(members))
+        # This node's positions are the multiples of the period, less `stagger_bytes`. Take the next one.
         return (self._log_bytes_at_start + stagger_bytes) // period * period + period - stagger_bytes
 
     def handle_disk_events(self) -> bool:
@@ -179,15 +187,15 @@ class Compaction:
                     self._due_at = self._next_due_at()
                     self._raft.snapshot_taken(snapshot)
                     self._end_failures()
-                case Unsaved() if event.machine:
+                case Unsaved() if event.machine:  # A state machine has failed, not the disk.
                     self._saving = False
                     self._machine_failed(event)
                 case Unsaved(reason):
                     self._saving = False
                     self._report_failure(reason)
-                case Stored(snapshot, offset):
+                case Stored(snapshot, offset):  # A piece of the leader's snapshot is on disk.
                     self._raft.stored(snapshot, offset, self._clock.now_ms())
-                case Fetched(target, message, term):
+                case Fetched(target, message, term):  # A piece for a follower has been read.
                     self._send_piece(target, message, term)
                 case Damaged(snapshot, path):
                     self._log("ERROR", f"{path}: damaged snapshot set aside; taking a new one")
@@ -213,7 +221,7 @@ class Compaction:
     def _report_failure(self, reason: str) -> None:
         """Log a failed snapshot. Try again soon if followers may need one."""
         newest = self._raft.snapshots.newest
-        base = self._raft.log.base
+        base = self._raft.log.base  # The last entry that the log no longer holds.
         then = "the next one is taken when due"
         if base.index and (newest is None or newest.last.index < base.index):
             self.deadline = self._clock.now_ms() + RETRY_MS

@@ -1,4 +1,7 @@
-"""What a replica is built from, beside its `Environment`: its options, and what earlier processes have stored."""
+"""What a replica is built from, beside its `Environment`: its options, and what earlier processes have stored.
+
+A *describer* is a function that turns a command of one state machine into text, for ``zraft log show`` and for events.
+"""
 
 from collections.abc import Iterable, Mapping
 
@@ -19,9 +22,11 @@ class Options(msgspec.Struct, frozen=True):
     """The settings of a replica, from the node's configuration."""
 
     settings: Settings
+    """The settings of the Raft core."""
     bootstrap: Membership
     """The first membership of the cluster."""
     addresses: Addresses
+    """Finds the endpoints of each member."""
     describers: Mapping[str, Describer]
     """For each state machine, the function that turns its commands into text."""
     snapshot_bytes: int
@@ -33,16 +38,21 @@ class Options(msgspec.Struct, frozen=True):
     compare_every_ms: int = 0
     """How often a leader compares the states of the users' machines that have been used; 0 for never."""
     size_describers: Mapping[str, Describer] | None = None
-    """For an encrypted cluster: like `describers`, but without values. Keys below the role ``read`` get these texts."""
+    """Like `describers`, but their texts have the size of each value in place of the value; None without encryption.
+
+    A client gets these texts if its access key has a lower role than ``read``, and so may not read data.
+    """
 
     @property
     def events_have_values(self) -> bool:
-        """Whether events may show data. In an encrypted cluster, keys below the role ``read`` may subscribe."""
+        """Whether events may show data. In an encrypted cluster they may not, since not every subscriber may read."""
         return self.size_describers is None
 
     def describers_for(self, *, with_values: bool) -> Mapping[str, Describer]:
         """Return how to describe log entries, with or without their values."""
-        return self.describers if with_values else self.size_describers or {}
+        if with_values:
+            return self.describers
+        return self.size_describers or {}
 
 
 class Stored(msgspec.Struct, frozen=True):
@@ -51,11 +61,12 @@ class Stored(msgspec.Struct, frozen=True):
     machines: Machines
     """Sessions and state machines: empty, or restored from the newest snapshot in `recovered`."""
     recovered: Recovered
+    """What the Raft core has persisted: its term, its vote, its log and its snapshots."""
     mark: Mark = UNMARKED
-    """What is recorded about generations."""
+    """This node's record about forced recoveries of the cluster, each of which starts a new generation."""
     differences: Iterable[Difference] = ()
-    """The divergences of this node."""
+    """The state machines in which this node is known to differ from other nodes."""
     digests: Digests | None = None
-    """What `Replica.digests_to_keep` has returned."""
+    """The digests of the state at the last clean stop, with which the replayed state is compared; None if unknown."""
     runs: PreviousRuns = NO_RUNS
     """What earlier processes of this node have recorded about the runs of its job and its hooks."""

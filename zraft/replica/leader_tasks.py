@@ -77,7 +77,7 @@ class LeaderTasks:
         """Propose to delete the expired tokens. Unlike a scheduled command, this is due by the wall clock."""
         if wall_ms < self._machines.keys.next_end_ms or self._sync_with_term() is None:
             return
-        if self._in_flight.get(keys.MACHINE, 0) <= self._raft.log.last_applied:
+        if self._in_flight.get(keys.MACHINE, 0) <= self._raft.log.last_applied:  # No such command is in flight.
             data = _encode(Batch(OWN_SESSION, 0, keys.MACHINE, [keys.encode(keys.Forget(wall_ms))]))
             id = self._raft.propose(EntryKind.COMMAND, data, now)
             self._in_flight[keys.MACHINE] = 0 if id is None else id.index
@@ -125,7 +125,7 @@ class LeaderTasks:
         return raft.role
 
     def _collect_scheduled(self) -> None:
-        """Ask each machine for its next scheduled command, if entries were applied and its last one is among them."""
+        """Ask each machine for its next scheduled command, unless its previous one is still to be applied."""
         applied = self._raft.log.last_applied
         if applied == self._collected_at:
             return
@@ -146,7 +146,8 @@ class LeaderTasks:
                 self._propose_scheduled(name, scheduled, now)
         tick_due_ms = self._tick_due_ms()
         if tick_due_ms is not None and tick_due_ms <= time_ms:
-            self._is_blocked |= self._raft.propose(EntryKind.TICK, b"", now) is None
+            id = self._raft.propose(EntryKind.TICK, b"", now)
+            self._is_blocked |= id is None
 
     def _propose_scheduled(self, name: str, scheduled: ScheduledCommand, now: float) -> None:
         data = _encode(Batch(OWN_SESSION, 0, name, [scheduled.command]))

@@ -51,15 +51,17 @@ class Leaderless:
         self._warned_at = -inf
 
     def replaces(self, note: Note, now: float) -> bool:
-        """Warn of a missing majority if that is due; return whether to suppress the log line of `note`."""
+        """Warn of a missing majority if that is due; return whether to suppress the log line of `note`.
+
+        `note` is what the core reports. After the first warning, the lines about pre-votes are suppressed.
+        """
         if note.kind == "pre_vote_requested" and isinstance(self._raft.role, PreCandidate):
             previous_attempt = self._attempt
             self._attempt = self._raft.role
             self._since = min(self._since, now)
             warn_after_ms = WARN_AFTER_TIMEOUTS * self._raft.settings.election_timeout_upper_ms
-            if previous_attempt is not None and now >= max(
-                self._since + warn_after_ms, self._warned_at + WARN_EVERY_MS
-            ):
+            warn_at = max(self._since + warn_after_ms, self._warned_at + WARN_EVERY_MS)
+            if previous_attempt is not None and now >= warn_at:
                 self._warn(previous_attempt, now)
         elif note.kind != "vote_refused" or not note.data.get("pre"):
             return False
@@ -80,11 +82,15 @@ class Leaderless:
         voters = dict.fromkeys((*current.voters, *current.outgoing))
         silent = ", ".join(node for node in voters if node not in attempt.votes)
         refusing = ", ".join(node for node in voters if attempt.votes.get(node) is False)
-        reasons = filter(None, (silent and f"no answer from {silent}", refusing and f"refused by {refusing}"))
+        reasons = []
+        if silent:
+            reasons.append(f"no answer from {silent}")
+        if refusing:
+            reasons.append(f"refused by {refusing}")
         if attempt.is_removed:
             advice = "this node is no member any more, and can be stopped"
         elif self._is_refused(now) or quorum.tally(dict.fromkeys(attempt.votes, True), current) is quorum.Tally.WON:
-            advice = "zraft status says why"
+            advice = "zraft status says why"  # The others refuse this process, or a majority has answered.
         elif self._is_unlisted():
             advice = (
                 "the name lacks this node's address, so the others cannot answer; after a restart, that lasts as long"

@@ -2,6 +2,9 @@
 
 All else goes on, since it adds little or nothing to the log: reads, keep-alives, sessions, the script lease, elections
 and membership changes. A follower takes whatever its leader sends.
+
+The limit is `BYTES_MIN`, or `PERIODS` periods if that is more. A *period* is the number of bytes by which the log
+normally grows between two snapshots.
 """
 
 from collections import Counter
@@ -18,7 +21,7 @@ from zraft.wire.requests import Batch
 BYTES_MIN = 64 << 20
 """The lowest limit for the log since the last snapshot."""
 PERIODS = 4
-"""The limit in periods, if that is more. A period is the length of log between two snapshots; see `compaction`."""
+"""By how many periods the log may grow after the last snapshot."""
 ROOM_BYTES = 16 << 20
 """Extra log space for commands to the failing machine, which may fix it. Commands about access keys get as much."""
 
@@ -58,19 +61,21 @@ class LogLimit:
     def admit(self, batch: Batch, size: int) -> StoreFull | None:
         """Charge a batch to the extra space beyond the limit; return the error for its commands if it is refused."""
         assert self.failure is not None, "the log has no limit"
-        size += ENTRY_BYTES
+        size += ENTRY_BYTES  # The overhead of a log entry.
         if batch.machine not in (self.failure.machine, KEYS) or self._beyond[batch.machine] + size > ROOM_BYTES:
             return StoreFull(
                 f"the log is full, since {self.failure.reason}; nothing was changed; {self._fix(self.failure.machine)}"
             )
         self._beyond[batch.machine] += size
-        self.may_be_fixed |= batch.machine == self.failure.machine
+        if batch.machine == self.failure.machine:
+            self.may_be_fixed = True
         return None
 
     def warning(self) -> Confidential:
         """Return the warning about failing snapshots and the log limit; empty if snapshots succeed."""
         if self.failure is None:
             return Confidential("", "")
+        # A `Confidential` has a full text, and a second one for readers that may not see data.
         limit = size_text(self._bytes_max)
         effect = f"has reached {limit}, so" if self.is_reached else f"is kept, and from {limit} on"
         reason = Confidential(

@@ -1,4 +1,7 @@
-"""Text for people: notes of the core as log lines and events, and log entries as one line each."""
+"""Text for people: notes of the core as log lines and events, and log entries as one line each.
+
+A `Note` is how the Raft core reports something that it has done: a kind, and a dictionary of values.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -142,10 +145,13 @@ def hook_line(event: HookEvent) -> tuple[str, str]:
         "to repair": event.to_repair or None,
     }
     details = ", ".join(f"{name} {value}" for name, value in facts.items() if value is not None)
-    details = "bundled script" if event.state == HookState.STARTED and event.is_bundled else details
-    details += f"; {event.target} answered" if event.target_answered else ""
+    if event.state == HookState.STARTED and event.is_bundled:
+        details = "bundled script"
+    if event.target_answered:  # The target of a power-off.
+        details += f"; {event.target} answered"
     level = "ERROR" if result_of(event) is Result.FAILED else "INFO"
-    return level, f"{subject} {event.state}" + (f": {details}" if details else "")
+    suffix = f": {details}" if details else ""
+    return level, f"{subject} {event.state}{suffix}"
 
 
 def status_line(status: Status) -> str:
@@ -240,7 +246,8 @@ def _batch_text(batch: Batch, describers: Mapping[str, Describer]) -> str:
         return f"{batch.machine}: {len(batch.commands)} commands"
     shown = [describe(command) for command in batch.commands[:COMMANDS_SHOWN_MAX]]
     rest = len(batch.commands) - len(shown)
-    return f"{batch.machine} " + "; ".join(shown) + (f"; and {rest} more" if rest else "")
+    more = f"; and {rest} more" if rest else ""
+    return f"{batch.machine} " + "; ".join(shown) + more
 
 
 def different_pythons(leader: str, own: str, others: Mapping[str, str]) -> list[str]:

@@ -5,6 +5,8 @@ in such a turn whether it has work would cost more than the turn itself. So the 
 their deadlines, and when the core has more to say than a routine `Ready`.
 
 A node must behave in the same way without this shortcut. ``tests/replica/test_replica_quiet.py`` checks that.
+
+A *part* is a component that works beside the Raft core, such as the compaction or the watches.
 """
 
 from math import inf

@@ -2,6 +2,14 @@
 
 Only `Replica._carry_out` carries out a `Ready`. The node process supplies the real clock, network,
 disk and guard; a simulator supplies virtual ones. The code between them is the same.
+
+A `Ready` is the list of what the core has decided: messages to send, writes, and entries to apply. A *part* is a
+component that works beside the core (`assembly`). A *quiet* turn concerns only the core, and skips the parts. The
+*jobs of the `Worker`* are the tasks that use the replicated state, and have nothing to do with the user's job.
+
+A *generation* is the life of a cluster between two forced recoveries. Messages of another generation never reach the
+core. A node that a recovery has left behind *stays out*, and one that stays out or may have to *abstains*: it neither
+votes nor serves.
 """
 
 from collections import deque
@@ -82,10 +90,16 @@ def _term_reached(message: object) -> Term:
 
 
 class Replica:
-    """One member of the cluster: drives the Raft core, the state machines and the hooks, without I/O of its own."""
+    """One member of the cluster: drives the Raft core, the state machines and the hooks, without I/O of its own.
 
-    _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
-    """A pair: how many lost heartbeat rounds were not logged, and when the last line about one was written."""
+    In each turn, the caller first calls `tick`. It then passes on what has arrived (`receive`, `request`, `disk_done`,
+    `guard_reported`), and calls `turn`. Unless `busy` is set, it may then sleep until `deadline`.
+    """
+
+    _unlogged_lost_rounds = 0
+    """How many lost heartbeat rounds were not logged since the last line about one."""
+    _lost_round_logged_at = -ROUNDS_LOST_EVERY_MS
+    """When that line was written."""
     _led = False
     """Whether this node was leader at the last role change."""
     _parts_deadline = -inf
@@ -165,7 +179,7 @@ class Replica:
             self.placement.heard_from(source, _term_reached(message))
             self._need_parts_if_stale()
         if isinstance(message, Notice):
-            if message.secret != NO_SECRET:
+            if message.secret != NO_SECRET:  # Without a secret, a notice is only a guard's sign of life.
                 self.lease_holder.notices.take(source, message)
         elif isinstance(message, Presence):
             self.generations.receive(source, message, self._turn.now)
@@ -194,10 +208,12 @@ class Replica:
             self._heard_condition(source, message)
         if isinstance(message, Heartbeat):
             self._note_heartbeat("received", source, message.round)
+            # An interim leader may still hand over, and an unproven one has not yet shown that it can run the job.
+            # The hooks of a follower depend on both.
             confirmed_term = 0 if message.is_interim else message.term
             if self.raft.confirmed_term != confirmed_term or self.raft.is_leader_unproven is not message.is_unproven:
                 self.placement.is_stale = True
-            if message.required:
+            if message.required:  # The enabled schemas of the user's machines, sent if this node lacks some.
                 self._machines.own.require(message.required)
             self.placement.heard(message.report, message.term)
         elif isinstance(message, HeartbeatResponse) and message.report:
@@ -234,6 +250,7 @@ class Replica:
                 recent = [msgspec.to_builtins(event) for event in kept]
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, recent, self.raft.leader))
             case BackupRequest() if self.generations.mark.stays_out_for and request.source != From.LEADER:
+                # A node that stays out has no leader, but its own state can still be saved.
                 self.pending.request(
                     client, msgspec.structs.replace(request, is_stale=True), batch, now=self._turn.now, key=key
                 )
@@ -282,6 +299,7 @@ class Replica:
 
         Never call this while a `Ready` is carried out: a finished snapshot of the leader would change the log under it.
         """
+        # A write concerns the parts if committed entries wait for it, or if a watch may.
         is_awaited = self.raft.log.commit_index > self.raft.log.stable_index or self.pending.watches.is_waiting
         self._complete_writes()
         if self._parts.compaction.handle_disk_events() or is_awaited:
@@ -351,6 +369,7 @@ class Replica:
         self.busy = False
         now = self._turn.now
         if self._quiet.begin_turn(now):
+            # A quiet turn skips `moves`, which must still know when this node last had a leader.
             self.moves.led_at = now if self._led else max(self.moves.led_at, self.raft.role.timer_from)
             return True
         self._turn.is_late = self._budget()
@@ -411,6 +430,7 @@ class Replica:
             self.comparison.restored()
             self.pending.keys_changed()
         if ready.committed:
+            # A backlog begins now, unless earlier entries still wait.
             self._turn.behind_since = self._turn.behind_since if self._committed else self._turn.now
             self._committed += ready.committed
             self._worker.run(self._turn.is_late)
@@ -535,14 +555,15 @@ class Replica:
         if note.kind in forks.NOTES:
             self.generations.forked(note, self._turn.now)
             return
-        if note.kind == "round_lost" and self._turn.now < self._rounds_lost[1] + ROUNDS_LOST_EVERY_MS:
-            self._rounds_lost = self._rounds_lost[0] + 1, self._rounds_lost[1]
+        if note.kind == "round_lost" and self._turn.now < self._lost_round_logged_at + ROUNDS_LOST_EVERY_MS:
+            self._unlogged_lost_rounds += 1
             return
         level, text = log_text.line(note)
         if note.kind == "round_lost":
-            count = self._rounds_lost[0]
-            self._rounds_lost = (0, self._turn.now)
-            text += f" ({count} more before)" if count else ""
+            remark = f" ({self._unlogged_lost_rounds} more before)" if self._unlogged_lost_rounds else ""
+            text += remark
+            self._unlogged_lost_rounds = 0
+            self._lost_round_logged_at = self._turn.now
         if note.kind in ("round_lost", "candidacy_lost") and (slowness := self._host.why_slow()):
             text += f"; this node {slowness}"
         if not self._parts.leaderless.replaces(note, self._turn.now):

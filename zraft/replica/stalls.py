@@ -44,6 +44,7 @@ class StallDetector:
         self._term = 0
         """The term in which the members' progress was recorded."""
         self._marks: dict[NodeId, _Mark] = {}
+        """Each member's *mark*: how far its replication had got at the last check."""
         self._looked_at = 0.0
 
     def look(self, now: float) -> None:
@@ -62,11 +63,14 @@ class StallDetector:
         for node in self._raft.memberships.current.members:
             progress = leader.progress.get(node)
             mark = previous_marks.get(node)
+            # The core starts a new `Progress` for a member that has lost entries.
             if mark is None or mark.progress is not progress:
                 mark = _Mark(progress, is_refilled=mark is not None)
             self._marks[node] = mark
             is_behind = progress is None or progress.match_index < self._raft.log.last_index
-            self._update(node, mark, passed_ms if is_behind and self._gets_entries(node, leader) else 0.0)
+            is_waiting = is_behind and self._gets_entries(node, leader)
+            waited_ms = passed_ms if is_waiting else 0.0
+            self._update(node, mark, waited_ms)
 
     def of(self, node: NodeId) -> StallReason | None:
         """Return why a member does not help this leader to commit; None if it helps, or if this node does not lead."""

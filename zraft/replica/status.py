@@ -77,7 +77,7 @@ class StatusReporter(msgspec.Struct):
         follower_output = scheduler.role_hooks.cleanup_output
         if not with_private:
             warnings = [each for each in warnings if not isinstance(each, Confidential)]
-            script = script and msgspec.structs.replace(script, output="")
+            script = script and msgspec.structs.replace(script, output="")  # None stays None.
             follower_output = ""
         return Status(
             node=raft.id,
@@ -95,7 +95,7 @@ class StatusReporter(msgspec.Struct):
             log=log_text.recent_entries(raft.log, log, until, self.options.describers_for(with_values=with_values)),
             members=self.options.addresses.shown(raft.memberships.current),
             former=self.options.addresses.former(raft.memberships.current),
-            office=self.scripts.view(clock.now_ms()),
+            office=self.scripts.view(clock.now_ms()),  # The released name of the script lease.
             role_s=round((clock.now_ms() - self.role_since) / 1_000, 1),
             script=script,
             has_script=scheduler.settings.has_script,
@@ -109,6 +109,8 @@ class StatusReporter(msgspec.Struct):
             outgoing=self._outgoing(),
             hindered=self.stalls.all(),
             conflicts=conflicts,
+            # After a forced recovery: this node's part of the cluster, the other parts that have a leader, and why
+            # this node has withdrawn.
             side=self.generations.side(),
             rivals=self.generations.rivals(),
             stays_out=self.generations.stays_out(),
@@ -133,7 +135,7 @@ class StatusReporter(msgspec.Struct):
         """Return warnings about divergence, quota and state machines; as leader, also about the followers."""
         role = self.raft.role
         own = [f"{each.text}; {each.advice}" for each in self.differences.by_machine.values()]
-        own += filter(None, [self.machines.quota.warning(), self.compaction.limit.warning()])
+        own += [each for each in (self.machines.quota.warning(), self.compaction.limit.warning()) if each]
         own += map(confidential, self.replay_check.warnings + self.machines.own.warnings() + self.migrations.warnings)
         if self.turn.committed and now > self.turn.behind_since + BEHIND_MS:
             own.append("is still applying its log, which has heavy requests; reads and writes wait for that")

@@ -32,9 +32,11 @@ def checksum_of(result: Result, *, may_pickle: bool = False) -> bytes:
 
     The text of a refusal is left out: it may quote an exception, which versions of Python word differently.
     """
+    # The first byte of an answer says whether the command was done. The rest is its result, which may be a pickle.
     answers = result.value if isinstance(result.value, list) else ()
     results = [answer if answer[0] == _DONE else None for answer in answers]
     if may_pickle and _PICKLE_BEGINS in b"".join(filter(None, results)):
+        # Equal values can have different pickles, so a digest of the value takes the place of each pickle.
         pickles = {place: each for place, each in enumerate(results) if each and PICKLE.match(each, 1)}
         if sum(map(len, pickles.values())) > PICKLES_MAX:
             return _UNKNOWN
@@ -59,7 +61,10 @@ class Checksums:
 
     def add(self, machine: str, result: Result) -> None:
         """Append the checksum of the next entry's result; `machine` is empty if the entry has no commands."""
-        self._sums += checksum_of(result, may_pickle=machine not in DESCRIBERS) if machine else _NO_ANSWERS
+        if machine:
+            self._sums += checksum_of(result, may_pickle=machine not in DESCRIBERS)  # It lists the built-in machines.
+        else:
+            self._sums += _NO_ANSWERS
         self._machines.append(sys.intern(machine))  # Otherwise each entry keeps a copy of the name.
         if len(self._machines) == 2 * KEPT_MAX:
             del self._sums[: KEPT_MAX * SIZE], self._machines[:KEPT_MAX]
@@ -85,6 +90,7 @@ class Checksums:
         ours = self._between(begin, end)
         if theirs == ours:
             return
+        # Read each checksum as one integer.
         pairs = zip(memoryview(ours).cast("I"), memoryview(theirs).cast("I"), strict=True)
         unknown = int.from_bytes(_UNKNOWN)
         for index, (own, other) in enumerate(pairs, begin):

@@ -37,7 +37,7 @@ class Consequences(msgspec.Struct):
         )
         self.publisher.publish(event)
         self.publish_status()
-        if why := refusal(CHANGES):
+        if why := refusal(CHANGES):  # Watches read the changes of the key-value store.
             self.watches.refuse_all(why)
         if why := refusal(difference.machine):
             self.query_watches.refuse_all(why)

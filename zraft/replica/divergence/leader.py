@@ -8,7 +8,9 @@ It also compares states by itself: those of the machines that any node reports a
 soon after its election, since another node answers queries from then on. If no machine was used, it appends nothing.
 
 A *dispute* is an entry whose checksums differ. A *poll* is a comparison of states in progress. Each ends in a
-`Finding`, which has the value of each node, and names the majority if there is one.
+`Finding`, which has the value of each node, and names the majority if there is one. A poll starts with a log entry, the
+`DigestOrder`, at which each node makes a digest of its state. The leader's questions travel in an `Inquiry`, and each
+node answers with a `Report`. A *difference* is a node's record that it has diverged in one machine.
 
 Everything here belongs to one term. A node keeps its checksums until a leader is done with them, so the next leader
 can continue.
@@ -110,7 +112,8 @@ class Referee:
         self._reports[node] = report
         if self._poll is None:  # Otherwise the node may not have seen the order yet.
             self._used[node] = report.used
-        if report.is_fresh:  # A difference may have ended, or found a majority.
+        if report.is_fresh:
+            # The node has started or installed a snapshot. So a difference may have ended, or found a majority.
             self._recheck |= {each.machine for known in self._reports.values() for each in known.differences}
         for dispute in self._disputes.values():
             if dispute.at in report.disputed:
@@ -124,6 +127,7 @@ class Referee:
         checksums = self._own.checksums
         compared = min(report.first + len(report.checksums) // SIZE - 1, checksums.last)
         both_reports = [self._reports[name] for name in (node, self._raft.id) if name in self._reports]
+        # A mismatch is explained by a known difference, or is outdated by a later comparison of states.
         explained = {each.machine for known in both_reports for each in known.differences}
         for index, machine in checksums.mismatches(report.first, report.checksums):
             if machine in explained or any(index <= known.verified.get(machine, 0) for known in both_reports):
@@ -140,6 +144,7 @@ class Referee:
 
         An order for all machines replaces an order for some.
         """
+        # An order that names no machines is for all of them.
         replaced = () if self._poll is None else self._poll.order.machines
         if self._poll is None or (replaced and not order.machines):
             id = self._raft.propose(EntryKind.TICK, _encode(order), now)
@@ -174,12 +179,14 @@ class Referee:
             self._ask_at = now
             found = self._conclude(poll)
             verification = None if poll.order.machines else found
-            self.compare_soon(poll.replaced if self._awaited(poll, now) else ())
+            # If the poll has timed out, the machines of the poll that it has replaced are still to be compared.
+            unfinished = poll.replaced if self._awaited(poll, now) else ()
+            self.compare_soon(unfinished)
         if self._poll is None and (self._used_due is None or now >= self._used_due):
             self._compare_used(now)
         if self._recheck and self._poll is None:
             self.compare_states(DigestOrder(RECHECK_MS, tuple(sorted(self._recheck))), now)
-            self._recheck = self._recheck if self._poll is None else set()
+            self._recheck = self._recheck if self._poll is None else set()  # Kept if the poll could not start.
         if now >= self._ask_at:
             self._send_inquiries(now)
         return verification
@@ -202,9 +209,10 @@ class Referee:
         members = self._raft.memberships.current.members
         self._reports = {node: report for node, report in self._reports.items() if node in members}
         disputed = tuple(dispute.at for dispute in self._disputes.values())
-        wanted = (disputed, 0 if self._poll is None else self._poll.at, tuple(self._findings.values()))
+        digests_at = 0 if self._poll is None else self._poll.at
+        findings = tuple(self._findings.values())
         for node in [*filter(self._can_compare, self._raft.peers), self._raft.id]:
-            inquiry = Inquiry(self._raft.term, self._compared.get(node, 0), *wanted)
+            inquiry = Inquiry(self._raft.term, self._compared.get(node, 0), disputed, digests_at, findings)
             if node == self._raft.id:
                 self.take(node, self._own.answer(inquiry), now)
             else:
@@ -238,7 +246,8 @@ class Referee:
         if self._findings.get((machine, ANSWERS)) != finding:
             self._findings[machine, ANSWERS] = finding
             self._ask_at = now
-        is_obsolete = machine not in self._own.differences and now >= dispute.due + EVERY_MS  # As after equal digests.
+        # The leader has no difference in this machine, for example because a later poll has found equal digests.
+        is_obsolete = machine not in self._own.differences and now >= dispute.due + EVERY_MS
         if finding.majority or not missing or is_obsolete:
             del self._disputes[machine]
 
@@ -266,6 +275,7 @@ class Referee:
         if poll.at <= self._raft.log.commit_index:
             return ""
         current = self._raft.memberships.current
+        # The entry of the poll is not committed yet. That takes a quorum of nodes that can still store entries.
         helps = {each: self._stalls.of(each) in (None, StallReason.REFILLED) for each in current.members}
         return "" if quorum.tally(helps, current) is quorum.Tally.WON else "waits for a majority that gets further"
 
@@ -281,6 +291,7 @@ class Referee:
         findings = []
         for machine in sorted({machine for digests in known.values() for machine in digests}):
             values = {node: digests[machine] for node, digests in known.items() if machine in digests}
+            # The last entry at which all of these nodes were known to agree.
             after = min(self._reports[node].verified.get(machine, 0) if node in self._reports else 0 for node in values)
             findings.append(Finding(machine, STATE, after, poll.at, values, self._majority(values)))
             self._findings[machine, STATE] = findings[-1]

@@ -15,6 +15,9 @@ machine. It ends only when the state of the node is found to be that of a majori
 outlasts a restart, and is deleted with the data directory.
 
 Nothing of this is part of the replicated state, so it needs no feature level. Older nodes are not asked.
+
+The leader sends each node an `Inquiry`, and gets a `Report`. A `Finding` is the leader's result for one machine at one
+entry: the checksum or digest of each node, and the majority among them. Its `seen_in` says which of the two it was.
 """
 
 from collections.abc import Callable, Mapping
@@ -83,7 +86,7 @@ class Comparison:
         self._verified: dict[str, Index] = {}
         """For each machine, the last entry at which this node's state was found to be that of the majority."""
         self._is_fresh = True
-        """Whether this node has not reported since it started or installed a snapshot; see `Report`."""
+        """Whether this node has not reported since it started or installed a snapshot."""
         self._reported: Index = 0
         """The last entry whose checksum was reported."""
         self._compared: Index = 0
@@ -110,7 +113,7 @@ class Comparison:
         self._usage.note(machine)
         if entry.kind != EntryKind.TICK or entry.index < self._first_new_index:
             return
-        order = read_order(entry.data)
+        order = read_order(entry.data)  # A TICK entry with data is an order for digests.
         if order is None or any(
             each.data for each in self._raft.log.unapplied(EntryKind.TICK) if each.index > entry.index
         ):
@@ -184,7 +187,7 @@ class Comparison:
         if self._taken.get(key) == finding or finding.at <= self._verified.get(machine, 0):
             return
         if not self._own_value(finding) or finding.values.get(me) != self._own_value(finding):
-            return
+            return  # The finding does not have the value that this node has now.
         self._taken[key] = finding
         found = difference_of(finding)
         if me in finding.majority:

@@ -74,7 +74,8 @@ class ReplayCheck:
         found = self._digester.take() or Digests(0, failure="did not finish in time")
         self._digester.cancel()
         if found.failure:
-            line = f"{what} is not checked{' in full' if found.machines else ''}"
+            extent = " in full" if found.machines else ""
+            line = f"{what} is not checked{extent}"
             self._log("WARNING", Confidential(f"{line}: this node {found.failure}", line))
         return found
 
@@ -90,7 +91,7 @@ class ReplayCheck:
             if is_late:
                 return None
         own = self._machines.own
-        names = own.enabled.keys() - own.ungated
+        names = own.enabled.keys() - own.ungated  # The user's `Replicated` classes.
         if not names or self.warnings or self._machines.index < self.at:
             return None
         self._digester.begin(self._machines.index, partial(self._machines.digests, names))

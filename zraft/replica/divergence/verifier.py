@@ -1,4 +1,8 @@
-"""Connects the comparison of states with the node's messages, requests and roles; `node` has the method."""
+"""Connects the comparison of states with the node's messages, requests and roles; `node` has the method.
+
+Every node has a `Comparison`, which computes its checksums and digests. A leader also has a `Referee`, which sends
+each node an `Inquiry`, collects their `Report`s, and finds the majority.
+"""
 
 from collections.abc import Iterable
 from math import inf

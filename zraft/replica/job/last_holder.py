@@ -82,7 +82,7 @@ class LastHolder:
     @property
     def _earlier_lease(self) -> ScriptLease | None:
         """The last lease, if it is of an earlier term and this node has a power-off hook."""
-        held = self._machines.lease_state.held
+        held = self._machines.lease_state.held  # The last lease in the log.
         if not self._has_hook or held is None or held.lease.term >= self._raft.term:
             return None
         return held.lease
@@ -93,6 +93,7 @@ class LastHolder:
         lease = self._earlier_lease
         if lease is None:
             return False
+        # The evidence is a notice from the holder's guard, a report of its cleanup, or a power-off.
         if lease.term in (self._notices.shown, self._clean_term, self.powered_off_term):
             return True
         return lease.node == self._raft.id and self._scheduler.node_condition.is_clean

@@ -12,10 +12,15 @@ secrets, and the log gets their hashes. A *claim* is a term with its two secrets
 a *notice*: `released` proves that the job has ended, and `died` that the node's process has too.
 
 While hooks are paused, the lease has no deadline, so that the job keeps running. Such a lease is *unbounded*.
+
+In the code, `held` is the last lease in the log, whichever node holds it. `notices.shown` is the term of the newest
+lease whose end a notice has proved. The scheduler decides which hooks are due, and its `life.lease_term` is the term of
+the lease under which this node runs the job, or 0. A *cleanup* is a run of the follower hook that stops the service.
 """
 
 from collections.abc import Callable
 from math import inf
+from typing import NamedTuple
 
 from zraft.hooks.deciding.guarantee import free_from
 from zraft.hooks.deciding.lifecycle import NodeRole
@@ -39,10 +44,27 @@ RENEWALS_PER_HEARTBEAT = 2
 """Upper limit of renewals sent to the guard per heartbeat interval; reads confirm far more rounds."""
 
 
+class _Since(NamedTuple):
+    """A term, and a time by this node's clock."""
+
+    term: Term
+    at: float
+
+
+_NEVER = _Since(0, inf)
+
+
 class LeaseHolder:
     """Acquires, renews and releases the script lease, which lets one node run the job.
 
     `draw_secret` returns the given number of unpredictable bytes. After any input, call `settle` and `advance`.
+
+    A lease passes through these steps:
+
+    1. `_request_lease` waits until the last lease is over, draws the secrets (`_claim`), and proposes the entry.
+    2. Once that is applied, the scheduler orders the job. `_add_lease` hands the secrets to the guard (`_guard_claim`).
+    3. `_renew` moves the guard's deadline forward as a quorum answers heartbeats.
+    4. The guard ends the job, by order or at the deadline, and reports a secret. `reported` sends it to all peers.
     """
 
     def __init__(
@@ -69,7 +91,7 @@ class LeaseHolder:
         self.power_off = PowerOff(raft, scheduler, self.last_holder, log)
         self._reason = "startup"
         """ZRAFT_REASON for the current role and term."""
-        self.elected: tuple[Term, float] = (0, inf)
+        self.elected = _NEVER
         """The newest term that this node won, and a time by its clock that is not before the election."""
         self._claim: Claim | None = None
         """The newest requested lease; None once the guard has its secrets, or they were published."""
@@ -85,7 +107,7 @@ class LeaseHolder:
         """Whether the guard was told that the lease has no deadline, because hooks are paused."""
         self._bounded_at = -1
         """`LeaseState.changes` when this node proposed an entry that gives the lease a deadline again."""
-        self._removed_holder: tuple[Term, float] = (0, inf)
+        self._removed_holder = _NEVER
         """Term of a lease whose holder is no longer a member, and when this node noticed it."""
         self.has_called_core = False
         """Whether the core may have a new `Ready` since `settle` began."""
@@ -102,10 +124,10 @@ class LeaseHolder:
         self._reason = reason
         if raft.leader is not None and raft.leader != raft.id:
             self.notices.pass_on(raft.leader)
-        if self._leads and self.elected[0] != raft.term:
+        if self._leads and self.elected.term != raft.term:
             # Read the clock again: the turn began before the votes arrived, and the process may have been suspended
             # since.
-            self.elected = (raft.term, self._clock.now_ms())
+            self.elected = _Since(raft.term, self._clock.now_ms())
 
     def reported(self, report: GuardReport) -> HookEvent | None:
         """Handle a report of the guard; return the event that it describes, if any."""
@@ -121,6 +143,7 @@ class LeaseHolder:
             self.power_off.reported(event, self._clock.now_ms())
         if self.power_off.is_enabled and not self._scheduler.node_condition.is_clean:
             return event  # Only a cleanup that has succeeded proves anything (step 10).
+        # `CLEANERS` are the hooks that can be a cleanup.
         if self._unbounded_proof is not None and event and event.event in CLEANERS and event.is_over:
             # The cleanup started only after all processes of earlier guards' hooks had exited.
             self.notices.prove(self._unbounded_proof, is_clean=event.state == HookState.ENDED)
@@ -209,7 +232,7 @@ class LeaseHolder:
     def _advance_power_off(self, role: NodeRole, now: float, *, wants_lease: bool) -> None:
         """Start or kill the power-off hook (step 10)."""
         self.last_holder.follow_stop()
-        for order in self.power_off.advance(role, self.elected[1], now, wants_lease=wants_lease):
+        for order in self.power_off.advance(role, self.elected.at, now, wants_lease=wants_lease):
             self._send_order(order)
         if wants_lease and self.last_holder.awaited is not None:  # Each answer to a heartbeat may change the decision.
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
@@ -228,7 +251,8 @@ class LeaseHolder:
         lease_state = self._machines.lease_state
         term = self._scheduler.life.lease_term
         is_removed_holder = raft.is_removed and term > 0  # A removed node never learns that the pause has ended.
-        ended_before_pause = term == self._guard_claim.term > 0 and not lease_state.keeps_script_running(term)
+        guard_has_claim = term > 0 and term == self._guard_claim.term
+        ended_before_pause = guard_has_claim and not lease_state.keeps_script_running(term)
         return NodeRole(
             role=raft.role_name,
             term=raft.term,
@@ -260,37 +284,37 @@ class LeaseHolder:
     def unbounded_holder(self) -> NodeId | None:
         """The member whose job may still run without a deadline. Only an operator may remove it (step 7)."""
         held = self._machines.lease_state.held
-        return (
-            held.lease.node if held is not None and held.unbounded and held.lease.term != self.notices.shown else None
-        )
+        if held is not None and held.unbounded and held.lease.term != self.notices.shown:
+            return held.lease.node
+        return None
 
     # -- acquiring the lease -------------------------------------------------------------------------------------------
 
     def free_from(self) -> float:
         """Return the time from which this leader may acquire the lease (steps 3, 6 and 10 of the proof)."""
         if self.last_holder.is_down:
-            return self.elected[1]
+            return self.elected.at
         return inf if self.power_off.blocks(self._clock.now_ms()) else self._expires_at()
 
     def power_off_view(self, now: float) -> PowerOffView | None:
         """Return what this node knows of the last holder, if it leads and has a power-off hook."""
         if not (self.power_off.is_enabled and self._raft.is_established):
             return None
-        return self.power_off.view(self.elected[1], self._expires_at(), now)
+        return self.power_off.view(self.elected.at, self._expires_at(), now)
 
     def _expires_at(self) -> float:
         """Return the time from which the job of the last lease no longer runs, by its notice or by its expiry."""
         held = self._machines.lease_state.held
-        since = self.elected[1]
+        since = self.elected.at
         has_notice = held is not None and held.lease.term == self.notices.shown
         others = self._raft.peers
         if held is not None and held.unbounded and held.lease.node not in (*others, self._raft.id):
             # Step 7: the removed node has learned of its removal, or the operator has said that its host is off.
-            if self._removed_holder[0] != held.lease.term:
-                self._removed_holder = held.lease.term, self._clock.now_ms()
-            since = max(since, self._removed_holder[1])
+            if self._removed_holder.term != held.lease.term:
+                self._removed_holder = _Since(held.lease.term, self._clock.now_ms())
+            since = max(since, self._removed_holder.at)
         else:
-            self._removed_holder = 0, inf
+            self._removed_holder = _NEVER
         return free_from(
             held=held, since_ms=since, shown=has_notice, others=others, drift=self._scheduler.settings.clock_drift_max
         )
@@ -318,7 +342,7 @@ class LeaseHolder:
     def _release_unused_claim(self) -> None:
         """Publish the secret of a requested lease that this node can no longer use: no job has run under it."""
         claim = self._claim
-        if claim is None or self._raft.term == claim.term and self._leads:
+        if claim is None or (self._raft.term == claim.term and self._leads):
             return
         self._claim = None
         self.notices.spread(Notice(claim.term, claim.released))

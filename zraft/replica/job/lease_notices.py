@@ -2,6 +2,10 @@
 
 A `Notice` reveals one of the two secrets of a lease, whose hashes are in the log; see `lease_holder`. The proof is in
 `zraft.hooks.deciding.guarantee`.
+
+The secret ``released`` proves that the job has ended, and ``died`` that the node's process has too. A notice of the
+second kind may have an `order`: the nodes that should stand for election, the preferred one first. In the code, `held`
+is the last lease in the log.
 """
 
 from collections.abc import Callable
@@ -108,7 +112,7 @@ class LeaseNotices:
             if notice.term > held.lease.term:
                 continue
             del self._pending[source]
-            proved = shows(notice, held.lease)
+            proved = shows(notice, held.lease)  # Which of the two secrets the notice has, if any.
             if proved and notice.term > self.shown:
                 self._proof = notice
                 self.remind()
@@ -119,7 +123,7 @@ class LeaseNotices:
         """Tell the core that the leader's process has ended, and when to stand for election, by the notice's order."""
         raft = self._raft
         if raft.gone.term == notice.term and not notice.order:
-            return
+            return  # The core knows of this end already, and the notice adds nothing.
         place = notice.order.index(raft.id) if raft.id in notice.order else None
         wait_ms = None if place is None else place * CAMPAIGN_EVERY_MS
         gone = EndedLeader(notice.term, encode_notice(Notice(notice.term, notice.secret)))

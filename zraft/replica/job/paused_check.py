@@ -43,7 +43,7 @@ class PausedCheck:
             return
         if self._phase is _Phase.PAUSED:
             self._phase = _Phase.RESUMED
-            self.deadline = now_ms + check.round_ms
+            self.deadline = now_ms + check.round_ms  # By then, a run that began after the resume has ended.
         if self._phase is _Phase.RESUMED and now_ms >= self.deadline:
             self._phase = _Phase.RECOVERING
             self.deadline = inf

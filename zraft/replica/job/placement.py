@@ -5,11 +5,20 @@ how well it is suited to lead; `zraft.wire.fitness` has the rule. A *cleanup* is
 what the leader hook has started. A *pair* is a leader hook that only starts a service, with the follower hook that
 stops it.
 
+The core gets these decisions as its *policy*. An *interim* leader may still hand over to a better node, so it is not
+yet announced to hooks. A *busy* one has a cleanup that takes long. The ranks go from `BARRED` (must not run the job) to
+`FIT`; a node in between runs the job only as a last resort.
+
+Of the scheduler of the hooks, this module reads `life` (the job's lease and backoff; `lease_term` is 0 without a
+lease), `runs` (the hooks that run now), `leader_hook.last` (the newest run of the job; its `course` is how that went)
+and `node_condition` (the facts for the `Condition`; *probation* is the time after a fault until it counts as over).
+
 The guarantee of one instance at a time does not depend on this module, only on `lease_holder`.
 """
 
 from collections.abc import Callable, Sequence
 from math import inf
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -44,8 +53,21 @@ FAST_WRITE_SHARE = 0.25
 """A write is fast if it takes less than this share of the limit for a stalled disk."""
 
 
+class _Handover(NamedTuple):
+    """The term that a leadership transfer begins, and the ZRAFT_REASON for it."""
+
+    term: Term
+    reason: str
+
+
+_NO_HANDOVER = _Handover(0, "")
+
+
 class Placement:
     """Drives the `LeaseHolder` of a node, and moves leadership away while the node cannot serve.
+
+    The input methods only record what has happened, and set `is_stale`. Late in the turn, `turn` then calls `_update`,
+    which makes all decisions.
 
     `past` has the `hook` events of earlier processes.
     """
@@ -94,7 +116,7 @@ class Placement:
         self.planned_stop = PlannedStop(raft, machines, scheduler, lease, environment.log)
         self._history = RunHistory(raft.id, has_script=scheduler.settings.has_script)
         self._paused_check = PausedCheck()
-        self._handover: tuple[Term, str] = (0, "")
+        self._handover = _NO_HANDOVER
         """The term that the newest transfer from this node begins, and the reason that its hooks get for that."""
         self.may_start = False
         """Whether this node leads, and is fit enough to start the job."""
@@ -119,35 +141,37 @@ class Placement:
         self.is_stale = True
         if reason == "disk_stalled":
             self._scheduler.node_condition.probation.disk_stalled()
-        if reason == "higher_term" and raft.term == self._handover[0]:
-            reason = self._handover[1]
+        if reason == "higher_term" and raft.term == self._handover.term:
+            reason = self._handover.reason
         raft.set_policy(replace(raft.policy, is_interim=True))  # Until `turn` has judged the new role.
         self._lease.role_changed(REASONS.get(reason, reason))
 
     def noted(self, note: Note) -> None:
         """Handle a note of the core: a transfer explains the higher term that follows."""
-        next_term = self._lease.elected[0] + 1
+        next_term = self._lease.elected.term + 1
         if note.kind == "disk_stalled":
-            self._handover = (next_term, note.kind)
+            self._handover = _Handover(next_term, note.kind)
             self.is_stale = True
             self._scheduler.node_condition.probation.disk_stalled()
         elif note.kind == "told_to_stand" and note.data["why"] == BY_COMMAND:
             self.asked_to_lead()
         elif note.kind == "transfer" and not note.data["done"]:
-            self._handover = 0, ""
-        elif note.kind == "transfer" and self._handover[0] != next_term:
+            self._handover = _NO_HANDOVER
+        elif note.kind == "transfer" and self._handover.term != next_term:
             own = self.condition
             has_failed = (own.check_failure or own.link_failure) and not own.is_drained
-            self._handover = next_term, "check_failed" if has_failed else "transfer"
+            reason = "check_failed" if has_failed else "transfer"
+            self._handover = _Handover(next_term, reason)
 
     def with_failed_check(self, event: TransferEvent) -> TransferEvent:
         """Return the event with how the health check has failed in the term that this node has led last, if it has."""
-        return self._scheduler.node_condition.with_failed_check(event, self._lease.elected[0])
+        return self._scheduler.node_condition.with_failed_check(event, self._lease.elected.term)
 
     def heard(self, report: Report | None, term: Term) -> None:
         """Learn of the job's runs from a heartbeat or its answer.
 
-        A leader of an older version sends no report. Its run counts as ready.
+        A leader of an older version sends no report. Its run counts as ready. `RunHistory.heard` returns whether the
+        summary was news.
         """
         if report is None:
             self.is_stale |= self._history.heard(RunSummary((term, 0), is_ready=True))
@@ -196,6 +220,7 @@ class Placement:
             )
         if self._machines.lease_state.paused:
             return "scripts are paused, so none is started or ended; first run: zraft hooks resume"
+        # A node `declines` to lead during a backoff, for example. That does not count here.
         own = replace(self.condition, declines=False, is_drained=raft.id in (self._machines.lease_state.drained or ()))
         return "" if rank_of(own) > Rank.BARRED else f"it may not start the script: {why_not_fit(own)}"
 
@@ -325,7 +350,13 @@ class Placement:
         return False
 
     def _update(self, now: float) -> bool:
-        """Re-evaluate the fitness, the leadership and the lease of this node; return whether the core was called."""
+        """Re-evaluate the fitness, the leadership and the lease of this node; return whether the core was called.
+
+        1. Compute this node's condition, and decide whether it may start the job.
+        2. Hand over leadership if the job has failed or the cleanup takes long.
+        3. Advance a planned stop, and the lease. That orders hooks, so the condition is computed again.
+        4. Record the proof of a job stop, and set `deadline`.
+        """
         raft = self._raft
         scheduler = self._scheduler
         lease = self._lease
@@ -386,18 +417,20 @@ class Placement:
         """Return when time alone makes the run ready, or ends a crash loop."""
         last = self._scheduler.leader_hook.last
         crashes = self._history.newest.crashes
-        times = last.changes_at, last.started_at + crashes.outlasted_ms if crashes.is_loop else inf
-        return min((each + ROUNDING_MS for each in times if each + ROUNDING_MS > now), default=inf)
+        loop_ends_at = last.started_at + crashes.outlasted_ms if crashes.is_loop else inf
+        times = last.changes_at + ROUNDING_MS, loop_ends_at + ROUNDING_MS
+        return min((each for each in times if each > now), default=inf)
 
     def _cleanup_slow_from(self, now: float) -> float:
         """Return the time from which another node should lead, because this node's cleanup takes long."""
         if not (self._scheduler.runs.is_cleaning or self._scheduler.life.lease_term):
             self._is_restarting_pair = False
         is_job_waiting = not (self._is_restarting_pair or self._machines.lease_state.is_stopped)
-        counts = self._scheduler.runs.is_cleaning and is_job_waiting
-        self._cleanup_since = since = min(self._cleanup_since, now) if counts else inf
+        cleanup_delays_job = self._scheduler.runs.is_cleaning and is_job_waiting
+        since = min(self._cleanup_since, now) if cleanup_delays_job else inf
+        self._cleanup_since = since
         if isinstance(self._raft.role, Leader):
-            since = max(since, self._lease.elected[1])
+            since = max(since, self._lease.elected.at)
         return since + self._raft.settings.election_timeout_upper_ms
 
     def _report_condition(self) -> None:
@@ -413,11 +446,14 @@ class Placement:
         found = self._scheduler.node_condition.condition(
             self._check(), raft.settings.priority, is_drained=raft.id in drained
         )
-        found = replace(found, runs=self._history.newest if any(self._history.newest.version) else None)
+        # The version of a summary is all zeros until the job has run somewhere.
+        known_runs = self._history.newest if any(self._history.newest.version) else None
+        found = replace(found, runs=known_runs)
         is_backing_off = self._is_reluctant and not (self.differs or self._scheduler.is_stopping)
         condition = replace(found, declines=self._is_reluctant or self.differs, is_backing_off=is_backing_off)
         for_leadership = self._for_leadership(condition)
         self.planned_stop.observe(for_leadership)
+        # An *unproven* leader has not yet shown that it can run the job.
         is_unproven = self._scheduler.node_condition.is_unproven(raft.term)
         policy = replace(raft.policy, is_unproven=is_unproven, must_finish=self.planned_stop.delays_transfer)
         raft.set_policy(with_condition(policy, for_leadership, drained, differs=self.differs))

@@ -48,7 +48,7 @@ class PlannedStop(msgspec.Struct):
             return StopCause.STOP
         if self.transfer is None:
             return None
-        if self.raft.id in self.raft.policy.excluded:
+        if self.raft.id in self.raft.policy.excluded:  # These are the drained nodes.
             return StopCause.DRAIN
         return StopCause.TRANSFER if self.transfer.is_requested else StopCause.FAILBACK
 
@@ -64,6 +64,7 @@ class PlannedStop(msgspec.Struct):
 
     def observe(self, condition: Condition) -> None:
         """Note whether this node has a fault, because of which its job gets only the short grace period."""
+        # A node `declines` to lead if its job has failed, its state has diverged, or it is about to stop.
         self._has_fault = bool(condition.check_failure or condition.link_failure or condition.declines)
 
     def advance(self) -> None:

@@ -6,6 +6,10 @@ The hook can turn off a healthy machine. So it runs only while all of these hold
 * That lease holder has been silent until the time of `_due_at`.
 * A quorum has answered a heartbeat that was sent after that time. So a minority, or a leader that was itself cut off or
   frozen, powers nothing off.
+
+The *holder* is the node that has the last script lease in the log. A leader *awaits* it while it has no evidence that
+the holder's service is down. `yield_after_ms` is how long a lease holder may run the job without contact to a quorum,
+and `waits_ms` is the longer time for which a new leader waits until a lease has expired.
 """
 
 from collections.abc import Callable
@@ -66,8 +70,10 @@ class PowerOff:
     def heard(self, node: NodeId, term: Term, now: float) -> bool:
         """Note a sign of life of a node that has reached `term`; return whether that ends an attempt."""
         self._holder.heard(node, term, now)
-        if self._outcome is not None and self._outcome[0].node == node:
-            self._outcome = None
+        if self._outcome is not None:
+            view, _ = self._outcome
+            if view.node == node:
+                self._outcome = None
         if self._attempt is None or self._attempt.node != node:
             return False
         self._attempt = None
@@ -128,7 +134,7 @@ class PowerOff:
         has_fresh_quorum = now < self._raft.confirmed_at + scheduler.settings.yield_after_ms
         if self._raft.confirmed_at < due_at or not has_fresh_quorum:
             return []
-        if scheduler.runs.active:
+        if scheduler.runs.active:  # The hook starts only once no other one runs.
             return scheduler.runs.kill("candidate", "leader_changed")
         self._attempt = attempt or _Attempt(lease.term, lease.node, now)
         self._may_go_off_until = now + (scheduler.settings.programs["power_off"].timeout_ms or 0)
@@ -150,7 +156,11 @@ class PowerOff:
         return self._attempt
 
     def _due_at(self, lease: ScriptLease, elected_at: float) -> float:
-        """Return when the holder has been silent for long enough."""
+        """Return when the holder has been silent for long enough.
+
+        After its election, the leader waits as long again as the holder had been silent before, within a short and a
+        long limit. A holder that was heard since the election, or in a later term, gets more time.
+        """
         if lease.node == self._raft.id:
             return inf
         settings = self._scheduler.settings

@@ -1,4 +1,8 @@
-"""What the status of a node says about its job: the lease holder, what a leader waits for, and warnings."""
+"""What the status of a node says about its job: the lease holder, what a leader waits for, and warnings.
+
+In the code, `held` is the last script lease in the log, whichever node holds it. A *cleanup* is a run of the follower
+hook that stops what the leader hook has started. The texts say "script" for the job and the hooks.
+"""
 
 from math import inf
 
@@ -41,11 +45,15 @@ class ScriptStatus(msgspec.Struct):
         stop = self.placement.stop_proof.view()
         if held is None:
             return LeaseView(None, 0, 0, False, waits_for, paused, False, stop) if waits_for or paused or stop else None
-        since_ms = max(0, (role.time_ms if isinstance(role, Leader) else self.machines.time_ms) - held.since_ms)
+        cluster_time_ms = role.time_ms if isinstance(role, Leader) else self.machines.time_ms
+        since_ms = max(0, cluster_time_ms - held.since_ms)
         if not isinstance(role, Leader):  # Cluster time stands still while nothing is committed, as without a leader.
-            if held.lease.term != self._lease_seen[0]:
-                self._lease_seen = held.lease.term, now if self._lease_seen[0] else now - since_ms
-            since_ms = max(0, int(now - self._lease_seen[1]))
+            seen_term, seen_at = self._lease_seen
+            if held.lease.term != seen_term:
+                # The first lease that this process sees may be old, so its age comes from the log.
+                seen_at = now if seen_term else now - since_ms
+                self._lease_seen = held.lease.term, seen_at
+            since_ms = max(0, int(now - seen_at))
         holds = role.leader is not None and lease_state.is_held_by(role.leader, self.raft.term)
         is_unbounded = self.lease.unbounded_holder is not None
         view = LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused, is_unbounded, stop)
@@ -106,17 +114,18 @@ class ScriptStatus(msgspec.Struct):
             f"the service of an earlier release may still be up, until the cleanup in {place} has run: zraft job stop"
             for place in scheduler.cleanups.uncleaned_releases()
         ]
-        found += [f"it cannot hold its floating IP: {condition.link_failure}"] if condition.link_failure else []
+        if condition.link_failure:
+            found.append(f"it cannot hold its floating IP: {condition.link_failure}")
+        # A check that can pass on only one node is expected to fail on the standbys.
         is_fault = condition.is_holder or not condition.is_check_only_one
-        found += [f"its health check fails: {condition.check_failure}"] if condition.check_failure and is_fault else []
+        if condition.check_failure and is_fault:
+            found.append(f"its health check fails: {condition.check_failure}")
         if is_fault and (line := check_output):
             found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
         found += [
             scheduler.leader_hook.leftovers.warning,
             scheduler.role_hooks.following.warning,
             self.placement.start_stop.warning(now),
-        ]
-        found += [
             scheduler.leader_hook.last.warning,
             scheduler.cleanups.lost_service,
             self.placement.last_cleanup.warning,
@@ -126,7 +135,7 @@ class ScriptStatus(msgspec.Struct):
 
 def _holder_text(holder: PowerOffView) -> str:
     """Return what the leader waits for, for commands that do not know `LeaseView.power_off`."""
-    failure = holder.failure and f", which has failed ({holder.failure})"
+    failure = f", which has failed ({holder.failure})" if holder.failure else ""
     if holder.state in (HolderState.STOPPING, HolderState.STOP_FAILED):
         return f"the follower hook on {holder.node}{failure}"
     if holder.state == HolderState.SILENT:

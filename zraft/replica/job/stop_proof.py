@@ -3,6 +3,9 @@
 A stop is proved once the job is known to run on no node; see step 8 in `zraft.hooks.deciding.guarantee`.
 `LeaseHolder.stopped_from` shows that the last script lease has ended. This module adds that the follower hook has
 stopped the service. For that, it reads what the nodes report in their answers to heartbeats.
+
+In the code, `held` is the last script lease in the log, and the *holder* is its node. A *cleanup* is the run of the
+follower hook that stops the service. A stop is *standing* until ``zraft job start``.
 """
 
 from math import ceil, inf
@@ -48,7 +51,7 @@ class StopProof(msgspec.Struct):
         stop = self.machines.lease_state.standing_stop
         if stop is None or stop.is_proved or self._lack(stop, now).awaits is not Awaits.COMMIT:
             return False
-        if self.raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):
+        if self.raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):  # That may be this proof already, or a start.
             return False
         self.raft.propose(EntryKind.SCRIPT_LEASE, entry_data(StopProved(stop.number)), now)
         return True
@@ -90,6 +93,7 @@ class StopProof(msgspec.Struct):
         """Return which cleanup the proof waits for, given the last lease holder; None if it waits for none."""
         reports = self._reports(leader)
         if holder not in reports:
+            # The holder is silent. That is no obstacle only if the job is known, and known to have no cleanup.
             if leader.transfer.awaits_first_answers:
                 return _Lack(Awaits.LEADER)
             knows_the_job = any(each.has_script or each.runs for each in reports.values())

@@ -65,6 +65,7 @@ class Addressee:
     def warnings(self) -> list[str]:
         """Return a sentence for each node whose messages have arrived here lately."""
         self._forget_old()
+        # If peers and clients make the same mistake, the warning about the peers is enough.
         known = [
             (node, is_client)
             for node, is_client in self._mistakes

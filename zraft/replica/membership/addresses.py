@@ -26,8 +26,11 @@ class Addresses:
         The nodes of the configuration.
     joined
         Nodes that the configuration marks as joined. For these, the configuration overrules the log. If a node has
-        joined without this mark, its entry is older than the join, so the log applies. http URLs of the gateways that
-        the configuration names. recorded See `zraft.config.members`.
+        joined without this mark, its entry is older than the join, so the log applies.
+    http
+        The URLs of the gateways that the configuration names.
+    recorded
+        The members' endpoints that this node has recorded in its data directory; see `zraft.config.members`.
     """
 
     def __init__(
@@ -51,7 +54,8 @@ class Addresses:
 
         Nodes without a known endpoint are missing.
         """
-        found = {node: self.one(node, membership) for node in membership.members or self._recorded | self.listed}
+        nodes = membership.members or self._recorded | self.listed
+        found = {node: self.one(node, membership) for node in nodes}
         return {node: at for node, at in found.items() if at is not None}
 
     def shown(self, membership: Membership) -> dict[NodeId, Endpoints]:
@@ -64,6 +68,7 @@ class Addresses:
 
     def former(self, membership: Membership) -> dict[NodeId, tuple[Endpoints, ...]]:
         """Return the previous endpoints of members that have moved. A clone may still answer there."""
+        # A move has `to` only while it is in progress.
         return {node: move.former for node, move in (membership.moves or {}).items() if move.to is None}
 
     def http_of(self, node: NodeId, membership: Membership) -> str | None:
@@ -98,7 +103,11 @@ class Addresses:
 
         It does if it lists the node elsewhere. For a node that has never moved, it does if it marks the node as joined.
         """
-        return node in self.listed and (self.listed[node] not in former if former else node in self._joined)
+        if node not in self.listed:
+            return False
+        if former:
+            return self.listed[node] not in former
+        return node in self._joined
 
 
 class FoundAddresses(Addresses):

@@ -6,6 +6,10 @@ may refuse. A wrong answer costs little, since a node that was removed here join
 A member is *gone* if it is silent, and the address at which it answered last is missing from the name or answers with
 another id. Only a lookup that has succeeded and includes the leader can show that. If the name server gives partial
 answers, a lookup has the addresses of all recent answers (`discovery.answers`).
+
+A `Lookup` is one resolution of the name. For each address it has a *sighting*, which says which node has answered
+there, or None. A node is *barred* if ``zraft member remove`` has removed it; it is then not added again. A member is
+*renewed* if it has lost its data: it becomes a learner, and catches up.
 """
 
 from collections.abc import Callable, Iterable
@@ -135,6 +139,7 @@ class Pilot:
             self._forget_gone()
             return
         unanswered = {address for address, each in lookup.answers.items() if each is None}
+        # A member is not gone while one of its last addresses is still in the name, and merely does not answer.
         gone = [
             node
             for node in self._raft.peers
@@ -153,11 +158,12 @@ class Pilot:
 
     def _may_remove(self, node: NodeId) -> bool:
         """Return whether a member may be removed or renewed without an operator. DNS cannot show that a host is off."""
-        if node == self._lease.unbounded_holder != self._spared:
+        # The unbounded holder is the node whose job may still run without a deadline, because hooks were paused.
+        if node == self._lease.unbounded_holder and node != self._spared:
             self._spared = node
             fix = f"if its host is off: zraft member remove {node}"
             self._log("WARNING", f"keeping {node}, whose leader script has no deadline since a pause; {fix}")
-        awaited = self._lease.last_holder.awaited
+        awaited = self._lease.last_holder.awaited  # The last script lease, if its service is not known to be down.
         may_have_service = awaited is not None and awaited.node == node
         if may_have_service and node != self._spared:
             self._spared = node

@@ -1,5 +1,7 @@
 """Notices that the log of this node has forked from that of its own generation.
 
+A *generation* is the life of a cluster between two forced recoveries, and should have a single log.
+
 Raft assumes that a disk keeps what it has synced. The first host of a cluster, set back to an image from before the
 joins, is the only voter that it knows. So it elects itself, and commits entries of its own. When the real leader
 reaches it, the core notes a second leader of its term, or a leader that contradicts a committed entry.

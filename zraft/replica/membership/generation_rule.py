@@ -13,6 +13,8 @@ otherwise                                                                  TAKE_
 =========================================================================  ==========
 
 A node *yields* while it hears of a newer generation, unless one of its own members has had a leader.
+
+To *stay out* is to withdraw from the cluster for good. The *own members* are those of the node's own generation.
 """
 
 from enum import Enum, auto

@@ -11,6 +11,13 @@ announces its side in a `Presence`, and stores what it knows of generations in a
 4. A side that serves is never stopped: only the operator knows whose writes matter. Two such sides report a
    split brain.
 5. A node without a log takes the generation of a leader that calls it, but never an older one.
+
+A node *abstains* while it waits for that decision, or stays out: it neither votes nor serves. The generation before any
+recovery is `ORIGINAL`. Of the `Mark`, this module mostly reads these fields:
+
+* `is_survivor`: the recovery has created this node's data directory.
+* `former`: the members before the recovery.
+* `stays_out_for`: the nodes of the side in whose favour this node stays out; empty if it takes part.
 """
 
 from collections.abc import Callable
@@ -88,6 +95,7 @@ class Generations:
         self._heard: dict[tuple[NodeId, Generation], _Heard] = {}
         """The last `Presence` of each related node, including nodes of this generation."""
         self._callers: dict[tuple[NodeId, Generation], _Caller] = {}
+        """The nodes of other generations that have lately sent Raft messages to this node."""
         self._asked_at: dict[tuple[NodeId, str], float] = {}
         """When a probe was last sent to each node and address."""
         self._last_write = LastWrite(raft.log)
@@ -103,6 +111,7 @@ class Generations:
     @property
     def _has_never_served(self) -> bool:
         """Whether this node has begun its generation by a recovery, and its log has not grown since."""
+        # The `time_us` of a generation is also the index at which its log begins.
         return self.mark.is_survivor and self._raft.log.last_index == self.mark.generation.time_us
 
     @property
@@ -143,7 +152,8 @@ class Generations:
         key = source, generation
         if not self._address or (key not in self._callers and len(self._callers) >= HOSTS_MAX):
             return
-        self._callers[key] = _Caller(self._callers.get(key, _Caller(now, now)).first_at, now)
+        known = self._callers.get(key, _Caller(now, now))
+        self._callers[key] = _Caller(known.first_at, now)
         self.deadline = min(self.deadline, now + self._timeout_ms)
         if isinstance(message, Heartbeat) and generation == ORIGINAL:
             self._heard_old_leader(source, message, now)
@@ -154,6 +164,7 @@ class Generations:
         """Let a heartbeat for a former data directory stand for a `Presence`, which version 0.11 does not send."""
         known = self._heard.get((leader, ORIGINAL))
         former = self.mark.former
+        # `promised_by` is the data directory that the leader expects at this address.
         is_related = heartbeat.promised_by and any(heartbeat.promised_by == host.disk_id for host in former)
         if is_related and (known is None or not known.presence.address):
             members = tuple(dict.fromkeys((*(host.node for host in former), leader)))
@@ -263,8 +274,10 @@ class Generations:
         is_urgent = self._is_undecided and (now < self._starts_until or raft.policy.abstains)
         every_ms = self._probe_every_ms if is_urgent else self._timeout_ms
         if self.mark.generation == ORIGINAL and not (self._heard or self._callers or self.mark.stays_out_for):
-            for peer in raft.peers if is_urgent and not raft.is_displaced else ():  # A displaced node sends claims.
-                self._network.send(peer, KNOCK)
+            # No other generation is known. A displaced node, one at a new address, sends address claims instead.
+            if is_urgent and not raft.is_displaced:
+                for peer in raft.peers:
+                    self._network.send(peer, KNOCK)
             return every_ms if is_urgent else inf
         due = [each for each in self._targets() if now >= self._asked_at.get(each, -inf) + every_ms]
         have_accepted = [self._send_presence(node, address, now, asks=True) for node, address in due]
@@ -272,16 +285,22 @@ class Generations:
         return every_ms if all(have_accepted) else min(every_ms, raft.settings.heartbeat_interval_ms)
 
     def _targets(self) -> list[tuple[NodeId, str]]:
-        """Return the name and address of each node to probe for its generation."""
+        """Return the name and address of each node to probe for its generation.
+
+        These are the former members, the related nodes that were heard, the members of their sides if those serve, and
+        this node's own members while it is undecided.
+        """
         members = _peer_addresses(self._hosts())
         taken = {address for _, address in members}
         former = _peer_addresses(self.mark.former) if self._is_undecided or self._raft.leader == self._raft.id else []
         found = [(node, address) for node, address in former if address not in taken]
         for node, presence in self._relatives():
             found.append((node, presence.address))
-            found += [each for each in _peer_addresses(presence.hosts) if presence.side.leader and each[1] not in taken]
-        found += members if self._is_undecided else []
-        return [each for each in dict.fromkeys(found) if each[1] not in ("", self._address)]
+            hosts = _peer_addresses(presence.hosts)
+            found += [(name, address) for name, address in hosts if presence.side.leader and address not in taken]
+        if self._is_undecided:
+            found += members
+        return [(node, address) for node, address in dict.fromkeys(found) if address not in ("", self._address)]
 
     def _send_presence(self, node: NodeId, address: str, now: float, *, asks: bool) -> bool:
         """Send a `Presence` to a node; return False if there is no connection."""
@@ -329,7 +348,8 @@ class Generations:
         """Return this node's view of its own generation."""
         raft = self._raft
         leader = self._leader
-        index, at_ms = self._last_write.find(raft.heard_time_ms if leader else 0, self._environment.clock.wall_ms())
+        cluster_time_ms = raft.heard_time_ms if leader else 0
+        index, at_ms = self._last_write.find(cluster_time_ms, self._environment.clock.wall_ms())
         return Side(
             self.mark.generation,
             leader,
@@ -358,7 +378,9 @@ class Generations:
     def _serving_sides(self) -> list[Side]:
         """Return the sides of a split brain, the newest first; none unless this node's side is among them."""
         rivals = self.rivals() if self._leader else []
-        return rivals and sorted([self.side(), *rivals], key=lambda side: side.generation, reverse=True)
+        if not rivals:
+            return []
+        return sorted([self.side(), *rivals], key=lambda side: side.generation, reverse=True)
 
     def refusal(self) -> str:
         """Return why this node serves no client; empty if it does."""
@@ -392,10 +414,11 @@ class Generations:
             return [self.stays_out()]
         found = splitbrain.about_others_out(sorted(node for node, each in self._relatives() if each.stays_out))
         found += [
-            f"{key[0]} calls from outside this generation, and is ignored: it is an old member with zraft 0.11 or"
+            f"{node} calls from outside this generation, and is ignored: it is an old member with zraft 0.11 or"
             " older, or belongs to another cluster with this id; stop it, or correct its addresses"
-            for key, each in sorted(self._callers.items())
-            if key not in self._heard and each.last_at > each.first_at + MEMBERS_TIMEOUTS * self._timeout_ms
+            for (node, generation), each in sorted(self._callers.items())
+            if (node, generation) not in self._heard
+            and each.last_at > each.first_at + MEMBERS_TIMEOUTS * self._timeout_ms
         ]
         return found
 

@@ -26,12 +26,14 @@ class LastWrite:
         The arguments are the present time by both clocks; the cluster time is 0 if the node has no leader.
         """
         log = self._log
+        # The committed entries that were not searched yet, newest first.
         entries = map(log.entry, range(log.commit_index, max(self._searched, log.base.index), -1))
         if (entry := next(filter(_is_of_client, entries), None)) is not None:
             # The fallback is the entry's age in cluster time, which is right only without a change of leader since.
             by_age_ms = wall_ms - max(0, cluster_time_ms - entry.time_ms) if cluster_time_ms else 0
-            self._found = entry.index, self._by_ballot_ms(entry) or (by_age_ms if entry.term == log.last_term else 0)
-        elif self._searched < log.base.index:
+            fallback_ms = by_age_ms if entry.term == log.last_term else 0
+            self._found = entry.index, self._by_ballot_ms(entry) or fallback_ms
+        elif self._searched < log.base.index:  # A snapshot covers entries that were never searched.
             self._found = 0, 0
         self._searched = log.commit_index
         return self._found

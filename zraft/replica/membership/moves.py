@@ -12,6 +12,10 @@ A node whose log is behind may have an old address for the leader or a candidate
 follows the claim of a node whose log is newer than its own, and uses the claimed address for that node. A copy that was
 left behind cannot mislead a voter that has the move: leaders send it nothing from the move's first log entry on, so its
 log is older. And a new address gets entries only once that entry is committed.
+
+A *clone* is a second process with a copy of a member's data. A node is *displaced* if its own endpoints are not those
+that the log has for it. In the membership, a move has `to` only while it is in progress, and `former` has the
+endpoints that the member has left. An *order* is a move that the operator has asked for with ``zraft member move``.
 """
 
 from collections.abc import Callable
@@ -73,8 +77,12 @@ class Moves:
         self._random = random
         self._own = raft.settings.endpoints
         self._timeout_ms = raft.settings.election_timeout_upper_ms
-        self._began_at = self.led_at = self._claim_at = raft.now
-        """When this process started, when it last had a leader, and when its next claims may be sent."""
+        self._began_at = raft.now
+        """When this process started."""
+        self.led_at = raft.now
+        """When this node last had a leader."""
+        self._claim_at = raft.now
+        """When this node's next claims may be sent."""
         self._heard_at: dict[NodeId, float] = {}
         """When each peer last sent any message."""
         self._answered: dict[NodeId, tuple[str, float]] = {}
@@ -110,7 +118,7 @@ class Moves:
         current = self._raft.memberships.current
         move = move_of(current, node)
         if node not in self._ahead and (move is None or move.to is not None):
-            return move is None
+            return move is None  # A member that has never moved counts, and one that is moving does not.
         known = self._addresses.one(node, current)
         return known is not None and known.peer == address
 
@@ -136,6 +144,7 @@ class Moves:
         known = self._ahead.get(node)
         if self._addresses.is_listed_anew(node, claim.former) and self._addresses.listed[node] != claim.endpoints:
             return
+        # `known[0]` is the claim that this node follows so far. Of the two, the one with the newer log wins.
         if known is None or (known[0].last or ()) <= (claim.last or ()):
             self._ahead[node] = claim, now
             self._forget_ahead(now)
@@ -166,13 +175,12 @@ class Moves:
             self._claimants[key] = _Claimant(1 + self._random.getrandbits(48), now, now)
         if (claimant := self._claimants.get(key)) is None:
             return
-        why = (
-            self._move(role, node, claim, claimant, now)
-            if isinstance(role, Leader)
-            else self._non_leader_refusal(node, now)
-        )
+        if isinstance(role, Leader):
+            why = self._move(role, node, claim, claimant, now)
+        else:
+            why = self._non_leader_refusal(node, now)
         claimant.last_at = now
-        claimant.refusal = why and one_line(f"{node} is not moved to {claim.endpoints.peer}: {why}")
+        claimant.refusal = why and one_line(f"{node} is not moved to {claim.endpoints.peer}: {why}")  # Or empty.
         if why or isinstance(role, Leader):
             proof = claimant.proof if isinstance(role, Leader) else 0
             answer = AddressAnswer(self._raft.durable.term, proof, claimant.refusal)
@@ -192,6 +200,7 @@ class Moves:
         address, answered_at = self._answered.get(node, ("", -inf))
         is_same_process = address == claim.endpoints.peer and now < answered_at + self._timeout_ms
         if not is_same_process and now < max(answered_at, leader.timer_from) + silent_ms:
+            # The old address is not silent yet. If it has answered well after the first claim, there are two processes.
             return self._clone_refusal(node) if answered_at > claimant.first_at + self._timeout_ms else ""
         if why := self._lasting_refusal(leader, node, claim):
             return why
@@ -273,7 +282,8 @@ class Moves:
         raft = self._raft
         is_ordered_here = self._addresses.ordered(raft.id, raft.memberships.current) == self._own
         raft.set_policy(replace(raft.policy, is_ordered_here=is_ordered_here))
-        for node in self._addresses.orders if raft.is_established else ():
+        nodes_to_move = self._addresses.orders if raft.is_established else ()
+        for node in nodes_to_move:
             current = raft.memberships.current
             if node in current.members and (to := self._addresses.ordered(node, current)) is not None:
                 self._begin(node, to, now, is_ordered=True)
@@ -284,7 +294,9 @@ class Moves:
         current = self._raft.memberships.current
         if raft.id in current.members and (peers := [peer for peer in raft.peers if self._needs_claim(peer, now)]):
             move = move_of(current, raft.id)
-            is_logged = ((move and move.to) or current.endpoints.get(raft.id)) == own
+            move_target = None if move is None else move.to
+            is_logged = (move_target or current.endpoints.get(raft.id)) == own
+            # Peers follow a claim by its `last`. So it has one only if this node's log has these endpoints.
             last = raft.log.last if is_logged else None
             former = move.former if move else ()
             claim = AddressClaim(raft.durable.term, own, raft.settings.disk_id, last, former, self._proof)
@@ -312,8 +324,9 @@ class Moves:
     def conflicts(self, now: float) -> list[str]:
         """Return why this node, or another process that claims an address, is not accepted as a member there."""
         heard = [each.refusal for each in self._claimants.values() if self._is_valid(each.last_at, now)]
-        own = self._refusal[0] if self._is_valid(self._refusal[1], now) else self._unanswered_warning(now)
-        return list(dict.fromkeys(filter(None, [own, *heard])))
+        refusal, told_at = self._refusal
+        own = refusal if self._is_valid(told_at, now) else self._unanswered_warning(now)
+        return [text for text in dict.fromkeys([own, *heard]) if text]
 
     def is_refused(self, now: float) -> bool:
         """Return whether a member has recently refused this process's address claim."""

@@ -6,6 +6,8 @@ entry: not while it is cut off.
 
 A key that a node does not know may just have been created. So a follower calls it unknown only after a linearizable
 read that began when it had seen the key. Until then it cannot decide, and the client connects again.
+
+A key is named by its `public` half. A *context* is the number by which the core reports a read as confirmed.
 """
 
 from math import inf
@@ -43,7 +45,7 @@ CONFIRMED_MS = 3_000
 DOUBTED_MAX = 4_096
 """How many unknown keys a follower tracks at a time."""
 _ENCODED_MACHINE = msgspec.msgpack.encode(MACHINE)
-_HEAD_BYTES = 1 + 9 + 9 + len(_ENCODED_MACHINE)
+_HEAD_BYTES = 1 + 9 + 9 + len(_ENCODED_MACHINE)  # In MessagePack: the array's header, the session and the sequence.
 """The name of the state machine for access keys lies within this many bytes of the start of a batch."""
 _DENIED = bytes([Answer.DENIED])
 
@@ -117,7 +119,7 @@ class Access:
     def confirmed(self, reads: list[ReadReady]) -> list[ReadReady]:
         """Record the confirmed reads that check for unknown keys; return the reads of other modules."""
         context, asked_at = self._asked
-        if context == CONTEXTS.start:
+        if context == CONTEXTS.start:  # This module has never started a read.
             return reads
         for read in reads:
             if read.context == context:
@@ -159,6 +161,7 @@ class Access:
     def note(self, result: Result) -> None:
         """Log a denial of access, if the answers in `result` contain any."""
         answers = result.value if isinstance(result.value, list) else []
+        # The first byte of an answer is its kind. So the maximum rules out a denial without a loop in Python.
         if max(answers, default=b"") >= _DENIED and (denials := [each for each in answers if each[:1] == _DENIED]):
             self.on_refusal(max(denials)[1:].decode(errors="replace"))
 
@@ -190,6 +193,7 @@ def _judge(request: Any, batch: bytes | None, key: Key) -> tuple[str, int]:
             return "", request.session
         case Queries() if request.queries:
             reason = rights.QUERIES.get(request.machine, rights.OWN_QUERIES).refusal(key)
+            # A key that is confined to a prefix may only watch keys under that prefix.
             return reason or (_watch_refusal(request, key) if request.machine == CHANGES and key.prefix else ""), 0
         case StatusRequest() if request.log:
             return rights.LOG.refusal(key), 0

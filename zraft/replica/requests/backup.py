@@ -9,6 +9,8 @@ A stale backup needs no leader: it has what this node knows to be committed.
 
 A backup can only be read forwards. Its newest piece is kept, so that it can be sent again if the reply is lost. A
 backup that is no longer read is dropped, because it keeps old state in memory.
+
+A *context* is the number by which the core reports a read as confirmed.
 """
 
 import hashlib
@@ -92,7 +94,11 @@ class _Backup:
 class Backups:
     """Serves the backup requests of one node, piece by piece.
 
-    `split_brain` returns the warning that another generation serves too; empty if none does.
+    A request waits in `_waiting` for its read, and in `_confirmed` until that read's index is applied. Its backup then
+    starts, in `_backups`.
+
+    `split_brain` returns the warning that, after a forced recovery, another part of the cluster has a leader too; empty
+    if none has.
     """
 
     def __init__(
@@ -184,7 +190,10 @@ class Backups:
     @property
     def can_start(self) -> bool:
         """Whether a waiting backup can start, because its read index is applied."""
-        return bool(self._confirmed) and self._confirmed[0][0] <= self._raft.log.last_applied
+        if not self._confirmed:
+            return False
+        read_index, _ = self._confirmed[0]
+        return read_index <= self._raft.log.last_applied
 
     def start(self, now: float) -> None:
         """Start the backups whose read is applied. The state must be that after a whole entry."""

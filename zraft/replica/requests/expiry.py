@@ -100,7 +100,8 @@ class Expiry:
         """Answer `KeepAlive` queries that a quorum has confirmed; this node must be an established leader."""
 
         def answering(query: bytes) -> Work[bytes]:
-            yield
+            yield  # `answer_all` takes a generator.
+            # `without_user` splits off the user in whose name a query may be asked.
             user, query = _decoded(without_user, query) or (None, query)
             asked = _decoded(decode_keep_alive, query)
             if asked is None:
@@ -161,7 +162,9 @@ class Expiry:
 
     def _next_check_at(self) -> float:
         """Return when the first timer is to be checked."""
-        return float(_DUE.unpack(next(self._due.since(b"")))[0])
+        first_key = next(self._due.since(b""))
+        at, _ = _DUE.unpack(first_key)
+        return float(at)
 
     def _expired(self, now: float) -> list[int]:
         """Return the numbers of expired leases, at most as many as one entry may revoke."""
@@ -197,7 +200,8 @@ def _revoked_by(entries: Iterable[Entry]) -> Iterator[int]:
     """Yield the numbers of the leases that these entries ask to revoke."""
     batches = (_decoded(_decode_batch, entry.data) for entry in entries)
     commands = (each for batch in batches if batch and batch.machine == MACHINE for each in batch.commands)
-    for _, command in filter(None, (_decoded(without_user, each) for each in commands)):
+    users_and_commands = (_decoded(without_user, each) for each in commands)
+    for _, command in filter(None, users_and_commands):
         if len(command) <= _REVOKE_BYTES_MAX and isinstance(decoded := _decoded(decode_command, command), Revoke):
             yield decoded.lease
 

@@ -2,6 +2,8 @@
 
 Both are log entries. The stop that is in effect, from its entry until the next start, is the `StandingStop`. A client
 polls it with a linearizable read, to learn when the job has ended on all nodes (`job.stop_proof`).
+
+A *context* is the number by which the core reports a read as confirmed.
 """
 
 import msgspec
@@ -52,6 +54,7 @@ class JobStops:
             return Result(Outcome.REFUSED, message=_NOT_LEADER)
         if self._machines.feature_level < feature_level.STOPS:
             return self._levels.too_early(feature_level.STOPS, "0.17", now)
+        # After a stop, a leader with the script lease ends its term, as soon as its job has finished.
         is_ending_term = self._proof.lease.must_end_term and self._proof.lease.finishing is None
         if self._raft.log.has_unapplied(EntryKind.SCRIPT_LEASE) or is_ending_term:
             return Result(Outcome.REFUSED, message=_BUSY)

@@ -3,6 +3,8 @@
 These requests need no client session. A change names the wanted result, and the parts that are true already are
 skipped, so a client may safely repeat it. The reply is sent when the change is complete: committed, and any joint
 membership left again.
+
+A *context* is the number by which the core reports a linearizable read as confirmed.
 """
 
 import re
@@ -108,10 +110,10 @@ class MembershipRequests:
         raft = self._raft
         try:
             change = self._missing_part(request, leader)
-            if change != Change():
+            if change != Change():  # Something is left to change.
                 id = raft.change_membership(change, now)
                 self._changes.append(msgspec.structs.replace(caller, index=id.index))
-            elif raft.memberships.open_change(raft.log.commit_index):
+            elif raft.memberships.open_change(raft.log.commit_index):  # The log has it, but it is not complete.
                 self._changes.append(msgspec.structs.replace(caller, index=raft.memberships.changed_at))
             else:
                 self._read(caller, now)
@@ -168,9 +170,8 @@ class MembershipRequests:
             _check_url(joining)
         if len({*own}) < len(own) or sum(each.node == joining.node for each in together) > 1:
             raise Refused(f"{joining.node}: duplicate node or endpoint; each node and each endpoint must be unique")
-        others = {**self._addresses.of(self._raft.memberships.current)} | {
-            each.node: each.endpoints for each in together if each is not joining
-        }
+        members = self._addresses.of(self._raft.memberships.current)
+        others = members | {each.node: each.endpoints for each in together if each is not joining}
         for node, at in others.items():
             for endpoint in {*own} & {*msgspec.structs.astuple(at)}:
                 raise Refused(f"{joining.node}: {endpoint} is already used by {node}; choose another endpoint")

@@ -125,7 +125,12 @@ class _Read(msgspec.Struct, frozen=True):
 class PendingRequests:
     """Tracks the client requests of one node until they are answered.
 
-    See `MembershipRequests` for `bars_removed`, and `Backups` for `split_brain`.
+    A batch of commands waits in `_proposals` until its entry is applied. A read waits in `_reads`, under a number that
+    is called its *context*, until a heartbeat round confirms it. It then waits in `_confirmed` until its index is
+    applied, and rarely in `_timed` for a newer cluster time. The other kinds of requests have objects of their own.
+
+    With `bars_removed`, a removed member is kept from joining again. `split_brain` returns the warning that a backup
+    gets if another part of the cluster has a leader too.
     """
 
     def __init__(
@@ -156,6 +161,7 @@ class PendingRequests:
         """Reads that wait for a newer cluster time, each with the index that brings it and the leader role then."""
         self._keep_alives: deque[_Read] = deque()
         """Confirmed keep-alives and TTL queries. They wait for no entry, so that load cannot make a lease expire."""
+        # What the limits count.
         self._commands_waiting = 0
         self._batches_waiting: Counter[int] = Counter()
         """The number of waiting batches, by session."""
@@ -170,6 +176,7 @@ class PendingRequests:
         """Requests received while this node was a candidate: client, request, batch and key."""
         self.deadline = inf
         """When to refuse the requests that wait for the election, if it is still undecided."""
+        # The objects that serve the other kinds of requests.
         self._membership_requests = MembershipRequests(
             raft, network, addresses, bars_removed=bars_removed, hosts=lambda: host.health().get("hosts", {})
         )
@@ -285,9 +292,12 @@ class PendingRequests:
         return proposal.batch if proposal is not None and proposal.id == entry.id else None
 
     def confirmed(self, reads: list[ReadReady]) -> None:
-        """Handle reads that a heartbeat round has confirmed."""
+        """Handle reads that a heartbeat round has confirmed. Each module takes its own, and returns the rest."""
         reads = self._stops.confirmed(reads)
-        for read in self._membership_requests.confirmed(self._backups.confirmed(self.access.confirmed(reads))):
+        reads = self.access.confirmed(reads)
+        reads = self._backups.confirmed(reads)
+        reads = self._membership_requests.confirmed(reads)
+        for read in reads:
             waiting = self._reads.pop(read.context)
             if waiting.request.machine == LEASE_TIMES:
                 self._keep_alives.append(waiting)
@@ -300,6 +310,7 @@ class PendingRequests:
 
     def _can_answer(self) -> bool:
         """Return whether a confirmed read has its index applied. Indices rise along each queue."""
+        # In both queues, an item begins with the index for which it waits.
         if self._timed and self._timed[0][0] <= self._raft.log.last_applied:
             return True
         return bool(self._confirmed) and self._confirmed[0][0] <= self._raft.log.last_applied
@@ -324,6 +335,7 @@ class PendingRequests:
                 self._refuse(read.client, read.request.id, Outcome.REFUSED, "this node is catching up")
                 raise
             self.usage.note(read.request.machine)
+            # `time_queries` has risen if a query has read the cluster time.
             if self._machines.time_queries == time_queries or self._settle_time(read, waited_as, now_ms()):
                 self._answer_read(read, self.levels.explained(result, read.request.machine, now_ms()))
             if is_late():
@@ -391,6 +403,7 @@ class PendingRequests:
 
     def reads_lost(self, contexts: list[int]) -> None:
         """Refuse reads taken as a follower, whose leader has changed since."""
+        # `CONTEXTS` are those of `access`, for whose reads no client waits.
         for context in self._backups.reads_lost([each for each in contexts if each not in CONTEXTS]):
             read = self._reads.pop(context)
             self._count_queries(read.request, -1)
@@ -437,6 +450,7 @@ class PendingRequests:
         if (refusal := self.levels.refusal(batch.machine, now)) is not None:
             self._refuse(client, request.id, Outcome(refusal.outcome), refusal.message)
             return
+        # A command for a user's class may name a time zone that this host lacks.
         if batch.machine in (classes := self._machines.own.classes) and (
             zone := classes[batch.machine].missing_zone(batch.commands)
         ):
@@ -470,6 +484,7 @@ class PendingRequests:
         return Result(Outcome.DONE, [refusal_answer(error)] * len(batch.commands))
 
     def _session_change(self, client: bytes, request: int, closes: int, now: float, key: Key | None = None) -> None:
+        """Propose to close the session with the number `closes`, or to open a session if that is 0."""
         self._propose(client, request, EntryKind.SESSION, _encode(self._machines.session_change(closes, key)), now)
 
     def _propose(

@@ -67,6 +67,9 @@ class _Client:
 class QueryWatches:
     """Reruns watched queries after changes, and notifies the clients whose answer is outdated.
 
+    An applied entry puts its machine into `_changed`. `serve` then moves that machine's queries to `_due`, runs them,
+    puts the clients with another answer into `_woken`, and replies to those. A dict of None serves as an ordered set.
+
     `distrust` returns why this node must not answer reads of a machine; empty if it may.
     """
 
@@ -119,6 +122,7 @@ class QueryWatches:
         is_full = self._count + len(watched) > WATCHED_MAX or self._size + client.size > WATCHED_BYTES_MAX
         if is_full or len(self._clients) >= WAITING_MAX:
             return f"busy: {len(self._clients):,} clients watch {self._count:,} queries"
+        # The first reason why this node must not answer reads of one of these machines.
         return next(filter(None, map(self._distrust, dict.fromkeys(each.machine for each in watched))), "")
 
     def _add(self, client: _Client, watched: list[Watched]) -> None:
@@ -178,7 +182,8 @@ class QueryWatches:
         for machine in changed:
             self._due.update(dict.fromkeys(self._questions.get(machine, {}).values()))
         while self._due:
-            yield from self._rerun(self._due.popitem(last=False)[0])
+            question, _ = self._due.popitem(last=False)
+            yield from self._rerun(question)
             if is_late():
                 break
         while self._woken:

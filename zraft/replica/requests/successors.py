@@ -1,4 +1,8 @@
-"""Tells the operator why no other node can take over: the refusals of a transfer, a drain and a pause."""
+"""Tells the operator why no other node can take over: the refusals of a transfer, a drain and a pause.
+
+A node's *standing* is what the leader knows of its fitness to lead, such as its rank and its priority. The nodes in
+`policy.excluded` are the drained ones, and `held` is the last script lease in the log.
+"""
 
 from msgspec.structs import replace
 
@@ -70,6 +74,7 @@ def drain_refusal(
         if lease_state.paused and lease_state.held is not None and lease_state.held.lease.node == node:
             why = f"scripts are paused, so the leader script cannot leave {node}; first run: zraft hooks resume"
         elif (why := _why_last(node, raft, leader)) and leader.transfer.awaits_first_answers:
+            # A new leader has not heard from all nodes yet, so the client should ask again.
             return Result(Outcome.REFUSED, message=why)
     return Result(Outcome.INVALID, message=why) if why else None
 
@@ -96,15 +101,17 @@ def pause_refusal(request: HooksPause, raft: Raft, machines: Machines) -> Result
 def _why_last(node: NodeId, raft: Raft, leader: Leader) -> str:
     """Return why no other voter could run the job in place of `node`; empty if one could."""
     connected = leader.transfer.connected()
-    drained = leader.transfer.standing_of(node)
+    own_standing = leader.transfer.standing_of(node)
+    # The standing of each other voter; None if it does not answer.
     others = {each: connected.get(each) for each in raft.memberships.current.voters if each != node}
-    if drained.rank is Rank.NEVER or any(each and can_replace(each, drained) for each in others.values()):
+    if own_standing.rank is Rank.NEVER or any(each and can_replace(each, own_standing) for each in others.values()):
         return ""
-    reasons = "; ".join(
-        f"{name}: {'it does not answer' if each is None else _why_no_substitute(name, leader)}"
-        for name, each in others.items()
-    )
+    reasons = []
+    for name, standing in others.items():
+        why = "it does not answer" if standing is None else _why_no_substitute(name, leader)
+        reasons.append(f"{name}: {why}")
+    details = f" ({'; '.join(reasons)})" if reasons else ""
     return (
-        f"cannot drain {node}: it is the last node that could run the leader script"
-        f"{f' ({reasons})' if reasons else ''}; first repair, undrain or add another node"
+        f"cannot drain {node}: it is the last node that could run the leader script{details};"
+        " first repair, undrain or add another node"
     )

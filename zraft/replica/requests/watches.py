@@ -8,6 +8,9 @@ client asks for the same keys again and again. So its ranges stay in the index f
 
 A client with a waiting query is either *due* or *idle*. A due client is queued to be checked for changes. If there are
 none, it becomes idle, until the index finds a change that matches it.
+
+The index has each range of keys under its *stem*, a prefix that all keys of the range share. A query (`WatchRest`)
+asks for the changes from the revision `first` on; with `previous`, also for the old values.
 """
 
 from collections import deque
@@ -90,12 +93,14 @@ class Watches:
         self._due: dict[_Client, None] = {}
         """The queue of clients that may have changes to receive. A client that asks again keeps its position."""
         self._idle: dict[_Client, None] = {}
-        """The clients whose query matches no change up to `_seen`."""
+        """The clients whose query matches no change up to `_seen_revision`."""
         self._gone: deque[_Client] = deque()
         """The clients that have timed out, but are still in the range index."""
         self._index = RangeIndex[_Client]()
-        self._seen = (0, 0)
-        """A pair: the store's revision and its compacted revision, when changes were last looked up in the index."""
+        self._seen_revision = 0
+        """The store's revision when changes were last looked up in the index."""
+        self._seen_compacted = 0
+        """The store's compacted revision at that time."""
         self._shared: dict[tuple[bytes, int, bool, int], bytes] = {}
         """Caches answers by query, for clients that ask the same. Cleared when no client is due."""
         self._leaderless_since = inf
@@ -110,9 +115,10 @@ class Watches:
         try:
             (query,) = map(_decode_query, request.queries)
             encoded = bytes(query.ranges)
-            ranges = (
-                client.query.ranges if encoded == client.encoded_ranges else decode_watch(request.queries[0]).ranges
-            )
+            if encoded == client.encoded_ranges:
+                ranges = client.query.ranges
+            else:
+                ranges = decode_watch(request.queries[0]).ranges
         except (msgspec.MsgspecError, ValueError, RecursionError):
             self._refuse(name, request.id, Outcome.INVALID, "not a watch")
             return
@@ -153,7 +159,9 @@ class Watches:
     def is_behind(self) -> bool:
         """Return whether queries wait, and `find_due` has not seen the newest changes."""
         space = self._machines.space
-        return bool(self._idle) and space is not None and (space.revision, space.compacted) != self._seen
+        if not self._idle or space is None:
+            return False
+        return space.revision != self._seen_revision or space.compacted != self._seen_compacted
 
     def serve(self, is_late: IsLate) -> Work[None]:
         """Answer the watches whose keys have changed; a `Job`."""
@@ -175,24 +183,27 @@ class Watches:
         """Queue the watches that match the newest changes. Call it before the next entry, which may compact them."""
         space = self._machines.space
         assert space is not None and space.history is not None, "checked by `request`"
-        first = self._seen[0] + 1
+        first = self._seen_revision + 1
         compacted = space.compacted
         # A client that watches from a compacted revision must learn where to resume, or that it is too late.
-        if compacted != self._seen[1]:
+        if compacted != self._seen_compacted:
             self._make_due([each for each in self._idle if each.asked_from < compacted or first < space.history.first])
+        # A change begins with its key. The keys are looked up in slices, between which this job may pause.
         keys = (change[0] for change in chain.from_iterable(each for _, each in space.history.changes(first)))
         for part in sliced(keys) if self._idle else ():
+            # `places` are the positions in `part` of the keys under one stem, and `clients` watch that stem.
             for places, clients in self._index.groups(part):
                 idle = [each for each in clients if each in self._idle]
                 self._make_due([each for each in idle if any(is_in(each.query.ranges, part[at]) for at in places)])
             if not self._idle:
                 break
             yield
-        self._seen = space.revision, compacted
+        self._seen_revision = space.revision
+        self._seen_compacted = compacted
 
     def _make_due(self, clients: list[_Client]) -> None:
         for client in clients:
-            client.go_on_from(self._seen[0] + 1)
+            client.go_on_from(self._seen_revision + 1)
             del self._idle[client]
             self._due[client] = None
 
@@ -238,9 +249,12 @@ class Watches:
         for part in sliced(ranges):
             wanted.update([stem_of(start, end) for start, end in part])
             yield
-        for stems in sliced(wanted ^ client.stems):
+        for stems in sliced(wanted ^ client.stems):  # The stems to add, and those to remove.
             for stem in stems:
-                (self._index.add if stem in wanted else self._index.remove)(stem, client)
+                if stem in wanted:
+                    self._index.add(stem, client)
+                else:
+                    self._index.remove(stem, client)
             client.stems.symmetric_difference_update(stems)
             yield
 
@@ -281,7 +295,7 @@ class Watches:
     def _answer_nothing(self, client: _Client) -> None:
         """Answer the client's waiting query, if any, with no changes and the revision to resume from."""
         if client in self._idle:
-            client.go_on_from(self._seen[0] + 1)
+            client.go_on_from(self._seen_revision + 1)
         if client.request is not None:
             self._send(client, _answer(changes.News([], client.query.first, 0, self._machines.term)))
 

@@ -3,6 +3,10 @@
 The *feature level* is the newest set of zraft's features that all members support. A *schema* lists what the class of a
 user's machine offers, such as its commands. The leader *enables* both by a log entry, and refuses what needs them until
 then. See `zraft.machines.feature_level`.
+
+In the names here, `own` stands for the users' machines, as opposed to the built-in ones in `DESCRIBERS`. A node
+*offers* the schemas of its classes. A schema is *ripe* once all members offer it. A machine has *begun* once it takes
+commands, and an *ungated* one does so even before it is enabled, as in older versions.
 """
 
 from math import inf
@@ -96,14 +100,15 @@ class LevelRaiser:
             return
         raft = self._raft
         rollout = self._rollout()
-        self._led_for(now)
+        self._led_for(now)  # The first call in a term starts the count.
         if rollout is None or not raft.is_established or self._is_in_flight:
             return
         enabled = self._machines.feature_level
         supported = rollout.ripe()
         # A machine that may have data must be enabled with the level, or the next snapshot would leave it out.
         keeps_all_data = self._machines.own.ungated <= supported.keys() or enabled >= feature_level.OWN_MACHINES
-        higher_levels = range(FEATURE_LEVEL if keeps_all_data else feature_level.OWN_MACHINES - 1, enabled, -1)
+        highest_level = FEATURE_LEVEL if keeps_all_data else feature_level.OWN_MACHINES - 1
+        higher_levels = range(highest_level, enabled, -1)
         level = next((each for each in higher_levels if not self._lagging(each)), enabled)
         self._proposed_schemas = supported if level >= feature_level.OWN_MACHINES else {}
         if level > enabled or self._proposed_schemas:
@@ -210,6 +215,8 @@ class LevelRaiser:
 
         If the feature may be enabled in a moment, a query is refused, so that the client asks again. The explanation
         cannot be part of the replicated answers: an older node would answer differently.
+
+        `now` is given only for a query. The answer to a command is final, and is never turned into a refusal.
         """
         if not isinstance(result.value, list):
             return result
@@ -232,6 +239,7 @@ class LevelRaiser:
             return result
         if now < inf and (rollout := self._rollout()) is not None and self._may_be_enabled_soon(rollout, machine, now):
             return Result(Outcome.REFUSED, message=AGREEING)
+        # Such a refusal is one byte for its kind, the name that is not enabled, and a fixed ending.
         names = {each: each[1 : -len(_SCHEMA_NOT_ENABLED)].decode(errors="replace") for each in refusals}
         texts = {each: _INVALID + self._schema_not_enabled(machine, name).encode() for each, name in names.items()}
         return Result(result.outcome, [texts.get(each, each) for each in answers], result.message)

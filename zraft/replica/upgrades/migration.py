@@ -138,8 +138,8 @@ class Migrations:
         """Note an entry that was just applied. If it has begun an attempt of this node, export the state as of now."""
         machines = self._machines
         name = self._machines.last_machine
-        awaited_command = self._retry_at.get(name) == inf
-        if awaited_command:
+        retry_awaits_command = self._retry_at.get(name) == inf
+        if retry_awaits_command:
             self._retry_at[name] = now + RETRY_MS
         attempt = machines.migration
         if entry == self._last_proposed and attempt is not None and not attempt.pieces and self._export is None:

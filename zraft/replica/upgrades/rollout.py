@@ -2,6 +2,9 @@
 
 A *schema* lists what the class of a user's machine offers. A `name` is one item of it, such as a command, a field or a
 version. The name `THE_MACHINE` stands for the machine as a whole.
+
+Three more names stand for abilities of zraft itself, and not for items of the class: `EXACT`, `GRAPHS` and `URLS`. A
+name with `AS_DEFAULT` in it gives the default value of an item.
 """
 
 from zraft.machines.schemas import AS, AS_DEFAULT, EXACT, GRAPHS, URLS, missing_from
@@ -56,6 +59,7 @@ class Rollout:
             fix = "upgrade zraft there, and install pydantic"
         if AS_DEFAULT in name:
             fix += ", or make the default a constant if it is computed at the import"
+        # Each text has a place for the names of the nodes to which it applies.
         groups = {
             f"it is missing on {{}}; {fix}": [n for n in lagging if n not in silent + old],
             "it needs zraft 0.9 or later on {}": old,
@@ -73,7 +77,8 @@ class Rollout:
                 schema = Schema(schema.version, schema.names)  # noqa: PLW2901
             elif enabled is not None and GRAPHS not in enabled.extras:
                 schema = Schema(schema.version, schema.names, schema.details, schema.annotations)  # noqa: PLW2901
-            for name in [THE_MACHINE] if enabled is None else _new_names(schema, enabled):
+            new_names = [THE_MACHINE] if enabled is None else _new_names(schema, enabled)
+            for name in new_names:
                 if machine not in found and self.lagging(machine, name):
                     found[machine] = name
         return sorted(found.items())
