@@ -4,6 +4,8 @@ A `Place` is the path to a value, such as ``("hooks", "leader")``. Each change i
 parsed document. If the new text does not parse to the new document, the change raises `UnusualLayout`.
 
 YAML has two styles: *flow* style has brackets and commas, and *block* style has one entry in each line.
+
+A `node` is one of PyYAML's syntax tree. Its `start_mark` and `end_mark` are positions in the text.
 """
 
 import json
@@ -72,7 +74,8 @@ def rewrite(file: Path, text: str) -> None:
 
 def keep_copy(file: Path) -> Path:
     """Copy a file, with its owner and mode, to a free name beside it; return that. Raises like `rewrite`."""
-    names = (file.with_name(f"{file.name}.old{f'.{number}' if number > 1 else ''}") for number in count(1))
+    suffixes = (f".old.{number}" if number > 1 else ".old" for number in count(1))
+    names = (file.with_name(file.name + suffix) for suffix in suffixes)
     copy = next(each for each in names if not os.path.lexists(each))
     try:
         with open(os.open(copy, os.O_WRONLY | os.O_CREAT | os.O_EXCL, file.stat().st_mode & 0o777), "wb") as target:
@@ -128,6 +131,7 @@ class _Source:
     def set(self, value: Any) -> str:
         """Return the text with this value at the place."""
         node = self._node
+        # Wrap the value in the maps and lists that do not exist yet.
         for step in reversed(self._missing):
             value = {step: value} if isinstance(step, str) else [value]
         if self._missing and (isinstance(node, yaml.CollectionNode) or self._parent is None):
@@ -143,7 +147,8 @@ class _Source:
         begin = (self._key or self._node).start_mark.index
         end = self._end(self._node)
         if not self._parent.flow_style:
-            begin = begin if self._key else self._syntax.rindex("-", 0, begin)
+            if not self._key:  # An item of a list begins at its dash.
+                begin = self._syntax.rindex("-", 0, begin)
         elif self._syntax[:begin].rstrip().endswith(","):
             begin = self._syntax.rindex(",", 0, begin)
         elif self._syntax[end:].lstrip().startswith(","):
@@ -152,7 +157,7 @@ class _Source:
         last = self._line_end(end)
         if not (self._text[first:begin] + self._text[end:last]).strip():
             begin = first
-            end = self._text.find("\n", last) + 1 or last
+            end = self._text.find("\n", last) + 1 or last  # After the line break, if there is one.
         return self._replace(begin, end, "")
 
     def _add(self, entry: Any) -> str:
@@ -170,7 +175,7 @@ class _Source:
                 self._line_end(self._end(node)), [f"- {in_one_line(entry[0])}"], dash - self._line_start(dash)
             )
         column = node.start_mark.column if isinstance(node, yaml.MappingNode) else 0
-        if self._parent is not None or column or "\n..." in self._syntax:
+        if self._parent is not None or column or "\n..." in self._syntax:  # Three dots end a YAML document.
             return self._insert(self._line_end(self._end(node)), _block(entry), column)
         # A generated file ends with the section's heading as a comment, above commented examples. Use that place.
         if heading := re.search(rf"^# {self._missing[0]}:(?=(\r?\n(#[^\r\n]*)?)*\Z)", self._text, re.MULTILINE):
@@ -194,6 +199,7 @@ class _Source:
         for scalar in _scalars(root):
             begin = scalar.start_mark.index
             end = self._end(scalar)
+            # The first line of a block scalar may have a comment, and so is not masked.
             begin = min(end, self._line_end(begin) + 1) if scalar.style in ("|", ">") else begin
             characters[begin:end] = "x" * (end - begin)
         return "".join(characters)
@@ -216,7 +222,7 @@ class _Source:
 def _child(node: yaml.Node | None, step: str | int) -> tuple[yaml.Node | None, yaml.Node] | None:
     """Return the key and the value at one step below a node; None if there are none. A list item has no key."""
     if isinstance(node, yaml.MappingNode):
-        return next((pair for pair in node.value if pair[0].value == step), None)
+        return next(((key, value) for key, value in node.value if key.value == step), None)
     is_there = isinstance(node, yaml.SequenceNode) and int(step) < len(node.value)
     return (None, node.value[step]) if node is not None and is_there else None
 

@@ -50,8 +50,11 @@ class Setting(msgspec.Struct, frozen=True, array_like=True):
 
     def equals(self, other: "Setting") -> bool:
         """Return whether the values are equal. A default of ``zraft cluster up`` also equals no value."""
-        own, others = ((None if each.origin == DEFAULT_OF_UP else each.value, each.checksum) for each in (self, other))
-        return own == others or (self.value, self.checksum) == (other.value, other.checksum)
+        own_value = None if self.origin == DEFAULT_OF_UP else self.value
+        other_value = None if other.origin == DEFAULT_OF_UP else other.value
+        if (own_value, self.checksum) == (other_value, other.checksum):
+            return True
+        return (self.value, self.checksum) == (other.value, other.checksum)
 
     def __str__(self) -> str:
         return self.value if isinstance(self.value, str) else json.dumps(self.value, ensure_ascii=False)
@@ -102,7 +105,9 @@ def differences(before: Mapping[str, Setting], after: Mapping[str, Setting]) -> 
     for key in {**before, **after}:
         old = before.get(key, Setting())
         new = after.get(key, Setting())
-        if not old.equals(new) and (key in before and key in after or {old.origin, new.origin} != {DEFAULT}):
+        is_in_both = key in before and key in after
+        is_only_default = old.origin == DEFAULT and new.origin == DEFAULT
+        if not old.equals(new) and (is_in_both or not is_only_default):
             yield key, old, new
 
 
@@ -130,7 +135,9 @@ def _lines(config: Config) -> Mapping[Place, int]:
 def _values(config: Config, node: NodeId | None) -> Iterator[tuple[str, Place, Any]]:
     """Yield each key, its place in a file, and its value."""
     for number, each in enumerate(config.nodes):
-        for name in each.__struct_fields__ if node in (None, each.id) else ():
+        if node not in (None, each.id):
+            continue
+        for name in each.__struct_fields__:
             if name not in ("id", "join"):  # `join` counts only without data, and commands set it for running nodes.
                 yield f"nodes.{each.id}.{name}", ("nodes", number, name), getattr(each, name)
     for key in OPTIONS:
@@ -148,14 +155,18 @@ def _values(config: Config, node: NodeId | None) -> Iterator[tuple[str, Place, A
 
 def _program_values(event: str, program: HookProgram | HookCheck | None) -> Iterator[tuple[str, Place, Any]]:
     """Yield the same as `_values` for a hook or the health check, except for ``on_failure``."""
-    yield f"hooks.{event}.run", ("hooks", event), program and program.run
-    for name in () if program is None else program.__struct_fields__[1:]:
+    if program is None:
+        yield f"hooks.{event}.run", ("hooks", event), None
+        return
+    yield f"hooks.{event}.run", ("hooks", event), program.run
+    for name in program.__struct_fields__[1:]:  # The first field is `run`.
         if name != "on_failure" and (event == "leader" or name not in ("mode", "on_success")):
             yield f"hooks.{event}.{name}", ("hooks", event, name), getattr(program, name)
 
 
 def _override(config: Config, key: str) -> str | None:
     """Return the variable or flag that has set a key, or all of its hook or section; None if there is none."""
+    # For "hooks.leader.run", these are "hooks.leader", "hooks.leader.*" and "hooks".
     covering_keys = (key.removesuffix(".run"), f"{key.rpartition('.')[0]}.*", key.partition(".")[0])
     return next((config.origins[each] for each in covering_keys if each in config.origins), None)
 
@@ -173,7 +184,8 @@ def _shown(key: str, value: Any) -> tuple[Any, str]:
             return _text(value), _checksum(read_env_file(value, once=False))
         except ConfigError:  # The check of the scripts says why.
             return f"{_text(value)} (cannot be read)", ""
-    return HIDDEN if key == "security.key" else _text(value), ""
+    shown = HIDDEN if key == "security.key" else _text(value)
+    return shown, ""
 
 
 def _text(value: str) -> str:

@@ -72,8 +72,10 @@ def url(text: str) -> str:
     if scheme not in ("http", "https") or _TCP.fullmatch(f"tcp://{place}") is None:
         raise ValueError(f"must be http://HOST:PORT or https://HOST:PORT, not {text!r}")
     if scheme == "https" and place.startswith("localhost:"):  # Clients compare this name with the certificate.
-        return f"https://localhost:{endpoint(f'tcp://{place}', Path('/'), {}).rpartition(':')[2]}"
-    return f"{scheme}://{endpoint(f'tcp://{place}', Path('/'), {}).removeprefix('tcp://')}"
+        port = endpoint(f"tcp://{place}", Path("/"), {}).rpartition(":")[2]
+        return f"https://localhost:{port}"
+    host_and_port = endpoint(f"tcp://{place}", Path("/"), {}).removeprefix("tcp://")
+    return f"{scheme}://{host_and_port}"
 
 
 def listener(text: str) -> str:
@@ -90,7 +92,7 @@ def listener(text: str) -> str:
             raise ValueError
         host = "0.0.0.0" if match["host"] == "*" else match["host"]  # noqa: S104 - chosen by the user
         address = ip_address(host.strip("[]"))
-        if match["port"] is not None and not 1 <= int(match["port"]) <= _PORT_MAX - 2:
+        if match["port"] is not None and not 1 <= int(match["port"]) <= _PORT_MAX - 2:  # A node uses three ports.
             raise ValueError
     except ValueError:
         raise ValueError(
@@ -105,7 +107,8 @@ def split_listener(text: str) -> tuple[str, int | None]:
     """Return the address and the port in a value that `listener` has returned."""
     match = _LISTENER.fullmatch(text)
     assert match is not None, f"not a checked value: {text!r}"
-    return match["host"], None if match["port"] is None else int(match["port"])
+    port = None if match["port"] is None else int(match["port"])
+    return match["host"], port
 
 
 def on_this_host(text: str) -> str:

@@ -8,6 +8,8 @@ import re
 
 from zraft.errors import ConfigError
 
+# A statement is an empty line or a comment, an assignment, or else a mistake. The value of an assignment is in single
+# quotes, in double quotes, or bare. `[^\S\n]` matches white space within a line.
 _STATEMENT = re.compile(
     r"""[^\S\n]*+
     (?: (?:[#;].*)?

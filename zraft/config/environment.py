@@ -79,10 +79,23 @@ GATEWAY_VARIABLES = (
 )
 """Variables that only `zraft gateway` reads; see `zraft.gateway.variables`."""
 HOOK_VARIABLES = (
-    *("ZRAFT_HOOK_API", "ZRAFT_EVENT", "ZRAFT_ROLE", "ZRAFT_PREV_ROLE", "ZRAFT_REASON", "ZRAFT_CLUSTER", "ZRAFT_NODE"),
-    *("ZRAFT_TERM", "ZRAFT_FENCING_TOKEN", "ZRAFT_LEADER", "ZRAFT_LEADER_ENDPOINT", "ZRAFT_PREV_LEADER"),
+    "ZRAFT_HOOK_API",
+    "ZRAFT_EVENT",
+    "ZRAFT_ROLE",
+    "ZRAFT_PREV_ROLE",
+    "ZRAFT_REASON",
+    "ZRAFT_CLUSTER",
+    "ZRAFT_NODE",
+    "ZRAFT_TERM",
+    "ZRAFT_FENCING_TOKEN",
+    "ZRAFT_LEADER",
+    "ZRAFT_LEADER_ENDPOINT",
+    "ZRAFT_PREV_LEADER",
     "ZRAFT_LEADER_HOST",
-    *("ZRAFT_COMMIT_INDEX", "ZRAFT_HOOK_SEQ", "ZRAFT_TIMEOUT_MS", "ZRAFT_GRACE_MS"),
+    "ZRAFT_COMMIT_INDEX",
+    "ZRAFT_HOOK_SEQ",
+    "ZRAFT_TIMEOUT_MS",
+    "ZRAFT_GRACE_MS",
 )
 """Variables that zraft sets for hooks. zraft commands in a hook must not read them as configuration."""
 TARGET_VARIABLES = ("ZRAFT_TARGET", "ZRAFT_TARGET_HOST")

@@ -23,6 +23,7 @@ def checked(given: Config | Mapping[str, Any]) -> Config:
     """
     is_map = not isinstance(given, Config)
     document = {key: value for key, value in _plain(given).items() if is_map or key not in _SET_BY_LOAD}
+    # JSON is valid YAML. It has a single line, whose number the messages then leave out.
     try:
         found = load(_SHOWN, text=json.dumps(document, ensure_ascii=False, default=repr), env=None if is_map else {})
     except ConfigError as error:

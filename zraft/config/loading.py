@@ -66,7 +66,7 @@ def load(
         text = "{}" if path is None else read_text(Path(path), "the configuration")
     document = read(text)
     settings = _of_document(document, shown, base, env)
-    additions = Additions.of(env)
+    additions = Additions.of(env)  # The flags and defaults that ``zraft cluster up`` passes to its nodes.
     warnings = _put_environment(settings, env)
     _put_overrides(settings, overrides or {})
     additions.put_flags(settings)
@@ -88,7 +88,8 @@ def load(
     warning_lines = (*warnings, *(f"{place}: {text}" for place, text in value_warnings))
     warning_keys = (*warnings, *(text for _, text in value_warnings))
     additions.put_defaults(settings)
-    return settings.config("" if path is None else str(base.file), warning_lines, warning_keys)
+    file = "" if path is None else str(base.file)
+    return settings.config(file, warning_lines, warning_keys)
 
 
 def _has_only_typos(settings: Settings) -> bool:
@@ -181,10 +182,11 @@ def listening(config: Config, node_id: NodeId, *, env: Mapping[str, str] | None 
         host = host or (None if endpoints.is_private(node.peer) else everywhere)
     if host is None:
         return node
-    peer, client, events = (
-        f"tcp://{host}:{end.rpartition(':')[2] if port is None else port + offset}"
-        for offset, end in enumerate((node.peer, node.client, node.events))
-    )
+    bound = []
+    for offset, endpoint in enumerate((node.peer, node.client, node.events)):
+        own_port = endpoint.rpartition(":")[2] if port is None else port + offset
+        bound.append(f"tcp://{host}:{own_port}")
+    peer, client, events = bound
     return msgspec.structs.replace(node, peer=peer, client=client, events=events)
 
 

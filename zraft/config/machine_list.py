@@ -48,7 +48,8 @@ class Choice(NamedTuple):
 
     def added_to(self, config: Config) -> Config:
         """Return the configuration with these machines."""
-        is_given_again = bool(self.directories)  # They then replace those of a project that cannot be found.
+        # A directory below `LOST` belongs to a project that cannot be found. Newly given directories replace those.
+        is_given_again = bool(self.directories)
         kept = [each for each in config.modules.path if not (is_given_again and each.startswith(LOST))]
         both = self.after(config.machines, kept)
         return msgspec.structs.replace(config, machines=dict(both.machines), modules=Modules(both.directories))
@@ -100,6 +101,7 @@ def as_supervised(config: Config) -> Config:
     Such a node prefers a module in the working directory to an installed one.
     """
     places = last_places(config)
+    # The last of these places is the working directory. It is added unless an earlier one has a machine's module.
     if not config.machines or any(found_in(Path(each), config.machines) for each in places[:-1]):
         return config
     return msgspec.structs.replace(config, modules=Modules(_unique((*config.modules.path, *places[-1:]))))
@@ -115,6 +117,7 @@ def _read_word(word: str) -> tuple[str, str, Path]:
     name, equals, rest = word.rpartition("=")
     module, _, kind = rest.rpartition(":")
     directory = Path.cwd()
+    # A name such as "jobs.py" means a file, unless it is the module "py" of a package "jobs".
     if module.endswith(".py") and not Path(module.replace(".", "/") + ".py").exists():
         directory, module = _module_of(word, Path(os.path.abspath(os.path.expanduser(module))))
     if not CLASS_PATH.fullmatch(f"{module}:{kind}"):

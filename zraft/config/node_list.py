@@ -84,7 +84,9 @@ def set_endpoints(config: Config, moves: Mapping[NodeId, Endpoints], env: Mappin
     nodes = list(config.nodes)
     for number, item in enumerate(items):
         if (to := moves.get(nodes[number].id)) is not None:
-            old, new = (at.removeprefix("tcp://").rpartition(":")[0] for at in (nodes[number].peer, to.peer))
+            old = nodes[number].peer.removeprefix("tcp://").rpartition(":")[0]
+            new = to.peer.removeprefix("tcp://").rpartition(":")[0]
+            # The old host, at the start of an address or after the "//" of a URL.
             host = re.compile(rf"(^|//){re.escape(old)}(?=:|$)")
             with_new_host = {
                 key: host.sub(rf"\g<1>{new}", str(item[key])) for key in ("http", "listen") if item.get(key)

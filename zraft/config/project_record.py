@@ -56,7 +56,8 @@ class ProjectRecord(NamedTuple):
     def project_at(self, home: Path) -> Path:
         """Return where the project is, if the run directory is at `home` in it."""
         depth = len(self.home.relative_to(self.project).parts)
-        return Path(*home.parts[:-depth] or "/")
+        parts = home.parts[:-depth] or "/"
+        return Path(*parts)
 
     def locate(self, real: Path, named: Path) -> Path | None:
         """Return the place in the project of a run directory that is now at `real`; None if there is no way to tell.
@@ -95,7 +96,10 @@ class ProjectRecord(NamedTuple):
 
 
 def find_home(real: Path, named: Path) -> tuple[Path | None, ProjectRecord | None]:
-    """Return the home of the run directory at `real`, and the record that says so; see `ProjectRecord.locate`."""
+    """Return the home of the run directory at `real`, and the record that says so. Either is None if unknown.
+
+    `named` is the link through which the user has named the run directory, or else `real`.
+    """
     if (record := ProjectRecord.read(real)) is not None:
         return record.locate(real, named), record
     # Version 0.15 has kept no record, but the lock file tells where its last supervisor was started.
@@ -105,7 +109,8 @@ def find_home(real: Path, named: Path) -> tuple[Path | None, ProjectRecord | Non
         return record.locate(real, named), record
     is_in_place = started_in == real and real.name == RUN_DIRECTORY
     is_link_to_elsewhere = named.name == RUN_DIRECTORY and not real.is_relative_to(named.parent)
-    return named if is_link_to_elsewhere and not is_in_place else real, None
+    home = named if is_link_to_elsewhere and not is_in_place else real
+    return home, None
 
 
 def is_run_directory(directory: Path) -> bool:

@@ -3,6 +3,8 @@
 Paths start at the directory of the file. Those of hooks and modules may lead out of it, into the user's project. They
 follow a project that is copied or moved, and a link such as ``current``. If a run directory is moved alone, they stay
 with the project; `project_record` tells which of the two has happened.
+
+The *home* of a run directory is its place in the project. That differs from its real path if it was moved alone.
 """
 
 import os
@@ -52,7 +54,8 @@ class FileBase(Base):
     @property
     def _home(self) -> Path | None:
         """The place of the directory in its project; None if the project cannot be found."""
-        return self._found[0]
+        home, _ = self._found
+        return home
 
     def project_path(self, path: str) -> str:
         """Return the absolute form of a path that may lead into the project; below `LOST` if that is not found."""
@@ -84,7 +87,7 @@ class FileBase(Base):
 
     def _project(self, home: Path) -> Path:
         """Return the project of a run directory whose place in it is `home`."""
-        record = self._found[1]
+        _, record = self._found
         if home.name == RUN_DIRECTORY:
             return home.parent
         return Path.cwd() if record is None or home == self.directory else record.project_at(home)
@@ -102,6 +105,7 @@ class FileBase(Base):
             return
         record = None
         if home is not None and home.parents and (levels := _levels_up(text)):
+            # The project is `levels` above the home, but at most the root.
             record = ProjectRecord.of(home, home.parents[min(levels, len(home.parents)) - 1])
         try:
             if record is None and before is not None:

@@ -51,7 +51,8 @@ def _read(path: str | Path, *, once: bool = False) -> dict[KeyPair, str]:
     for number, line in enumerate(text.removeprefix("\ufeff").splitlines(), 1):
         key, *comment = _COMMENT.split(line.strip(), maxsplit=1)
         try:
-            found |= {pair_of(key.strip()): "".join(comment)} if key else {}
+            if key:
+                found[pair_of(key.strip())] = "".join(comment)
         except ValueError as error:
             raise ConfigError(f"{path}:{number}: {error}; {_FIX}") from None
         if len(found) > KEYS_MAX:
@@ -183,6 +184,7 @@ def keyring_of(config: Config) -> Keyring | None:
     """
     security = config.security
     if security.key is not None and security.cluster_keys is not None:
+        # The function that reads the keys again, which is possible only if they come from the file.
         read = None if "security.key" in config.origins else partial(_of_client_file, config.path)
         source = config.origins.get("security.key", config.path)
         return Keyring(pair_of(security.key), tuple(security.cluster_keys.split()), source, read)

@@ -1,4 +1,8 @@
-"""Merges the sources of a configuration: checks each value, and remembers the place that it came from."""
+"""Merges the sources of a configuration: checks each value, and remembers the place that it came from.
+
+Throughout, `at` and `there` are such places as text, for example ``FILE:LINE``. A *program* is a hook or the health
+check. Nothing is raised for a wrong value: it becomes a line in `mistakes`, so that all are reported at once.
+"""
 
 import json
 import math
@@ -166,7 +170,8 @@ class Settings:
         self.sources[key] = layer.at()
         self.mistakes.extend(f"{layer.at()}: {why}" for _, why in document.mistakes)
         if not document.mistakes:
-            (self.put_nodes if key == "nodes" else self.put_machines)(document.value, layer)
+            put = self.put_nodes if key == "nodes" else self.put_machines
+            put(document.value, layer)
 
     def config(self, path: str, warnings: tuple[str, ...], warning_keys: tuple[str, ...] = ()) -> Config:
         """Return the configuration; call this only if there are no mistakes but `ignorable` ones."""
@@ -223,10 +228,11 @@ class Settings:
         self.ignorable.update(found.ignorable)
         if found.value is INVALID:
             return INVALID
-        if found.value is None or found.sources:
+        if found.value is None or found.sources:  # It is null, or a map.
             self.sources = {name: at for name, at in self.sources.items() if not name.startswith(f"{key}.")}
             self.sources |= found.sources
-            self.origins |= {} if layer.strict else {f"{key}.*": layer.at()}
+            if not layer.strict:
+                self.origins[f"{key}.*"] = layer.at()  # The star stands for all fields of the program.
         elif isinstance(before, HookProgram | HookCheck):
             return msgspec.structs.replace(before, run=(layer.base.project_path(value),))
         return found.value
@@ -307,8 +313,10 @@ class _ProgramReader:
         return ProgramResult(found, self._mistakes, self._sources, self._ignorable)
 
     def _read_value(self, value: Any) -> Any:
-        if value is None or isinstance(value, dict):
-            return None if value is None else self._read_map(value)
+        if value is None:
+            return None
+        if isinstance(value, dict):
+            return self._read_map(value)
         if not _is_text(value) or not value:
             why = f"must be a path, a map with run: and more, or null, not {describe_value(value)}"
             if isinstance(value, list) and value[1:]:
@@ -439,7 +447,7 @@ def describe_type(kind: Any) -> str:
     if get_origin(kind) is Literal:
         words = get_args(kind)
         return f"one of {', '.join(words)}" if words[3:] else f"{', '.join(words[:-1])} or {words[-1]}"
-    bounds = kind.__metadata__[0]
+    bounds = kind.__metadata__[0]  # What is left is a number, as ``Annotated[int, msgspec.Meta(ge=..., le=...)]``.
     whole = "" if kind.__origin__ is float else "whole "
     return f"a {whole}number from {bounds.ge} to {bounds.le}"
 

@@ -32,8 +32,10 @@ def with_usable_sockets(config: Config, node: NodeId | None = None, env: Mapping
     This tries the directories of one `node`, or without that those of the supervisor and of all nodes.
     """
     own_endpoints = [getattr(each, end) for each in config.nodes if node in (None, each.id) for end in _ENDS]
-    own_endpoints += [config.supervisor.control] if node is None else []
-    for text in {os.path.dirname(each): each for each in own_endpoints if each.startswith("ipc://")}.values():
+    if node is None:
+        own_endpoints.append(config.supervisor.control)
+    one_per_directory = {os.path.dirname(each): each for each in own_endpoints if each.startswith("ipc://")}
+    for text in one_per_directory.values():
         with suppress(OSError):  # The bind meets the same error, and reports it.
             _mark_if_unusable(Path(text.removeprefix("ipc://")))
     try:

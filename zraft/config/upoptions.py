@@ -2,6 +2,9 @@
 
 The nodes get both in one private variable, `VARIABLE`. Ordinary variables would override the file, so that a restart
 would miss later edits of it. Each flag travels as a `Step`: one field of a `JobEdit`, under the key that it sets.
+
+A `JobEdit` has all that the flags of one command say about the job. A `TypedLine` is a command for the shell, with the
+directory in which it was typed.
 """
 
 import json
@@ -55,11 +58,11 @@ class Step(NamedTuple):
     def decoded(cls, key: str, value: str | list[Any]) -> "Step":
         """Return the step for one key in `VARIABLE`."""
         field = "sigterm" if key == _SIGTERM else _FIELDS.get(key, key.rpartition(".")[2])
-        if not isinstance(value, str):
+        if not isinstance(value, str):  # JSON has made a list of a `TypedLine`.
             return cls(field, TypedLine(*value))
         if field == "inherit_env":
-            return cls(field, (key.split(".")[1],))
-        if field.endswith("_s") and value != NONE:
+            return cls(field, (key.split(".")[1],))  # The event in a key such as "hooks.leader.inherit_env".
+        if field.endswith("_s") and value != NONE:  # A duration in seconds.
             return cls(field, float(value))
         return cls(field, Path(value) if os.path.isabs(value) else value)
 

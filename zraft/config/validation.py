@@ -97,8 +97,9 @@ def _plain_text(settings: Settings) -> Iterator[tuple[str, str]]:
     name = settings.values["discovery.dns"]
     if exposed or name:
         more = f" and {len(exposed) - 1} more" if len(exposed) > 1 else ""
+        first = exposed[0] if exposed else name
         text = (
-            f"{key}: {exposed[0] if exposed else name}{more} can be reached from other hosts,"
+            f"{key}: {first}{more} can be reached from other hosts,"
             " and messages are neither encrypted nor authenticated: any process that reaches it can vote,"
             " read and write; use it only in a network that you trust, or set security.secret_file"
         )
@@ -194,8 +195,9 @@ def _hooks(settings: Settings) -> Iterator[str]:
         )
     if check is not None and check.timeout_ms >= check.interval_ms:
         key = "timeout_ms" if "hooks.check.timeout_ms" in at else "interval_ms"
+        place = at.get(f"hooks.check.{key}", at["hooks.check"])
         yield (
-            f"{at.get(f'hooks.check.{key}', at['hooks.check'])}: hooks.check.timeout_ms: {check.timeout_ms} must be"
+            f"{place}: hooks.check.timeout_ms: {check.timeout_ms} must be"
             f" below hooks.check.interval_ms, {check.interval_ms}, or two runs would overlap; lower it or raise the"
             " other"
         )

@@ -82,7 +82,8 @@ class _Reader:
             has_tab = "\t" in text.splitlines()[line - 1] if 0 < line <= len(text.splitlines()) else False
             why = "a tab; indent with spaces" if has_tab else error.problem or error.context
             last_two_lines = text.splitlines()[max(0, line - 2) : line]
-            self.mistakes.append((line, f"not YAML: {why}{next(filter(None, map(missing_space, last_two_lines)), '')}"))
+            advice = next((text for text in map(missing_space, last_two_lines) if text), "")
+            self.mistakes.append((line, f"not YAML: {why}{advice}"))
         except yaml.YAMLError as error:
             self.mistakes.append((1, f"not YAML: {' '.join(str(error).split())}"))
         return Document(value, self.lines, self.mistakes)

@@ -5,6 +5,8 @@ the user's command runs *behind* the addresses, as the holder's child.
 
 The file has the job as `Hooks`, whose ``run`` packs floating IPs, a shell and the user's command into one list.
 `Job.of` takes that apart, and `Job.hooks` puts it together again, without loss. All other code reads the fields.
+
+A `Call` is one command line of the address holder: its addresses, its options, and the command behind them.
 """
 
 import shlex
@@ -81,7 +83,8 @@ class Script(msgspec.Struct, frozen=True):
             command = ShellLine(words[2], words[3:])
         elif words:
             command = Arguments(words[0], words[1:])
-        return Script(command, call and call._replace(command=()))
+        floating_ips = None if call is None else call._replace(command=())
+        return Script(command, floating_ips)
 
     @property
     def words(self) -> tuple[str, ...]:
@@ -92,6 +95,7 @@ class Script(msgspec.Struct, frozen=True):
     def argv(self) -> tuple[str, ...]:
         """What the guard starts: the command, or the holder of the floating IPs with it."""
         written = self.as_written
+        # The file's own form is kept as long as it still means this script.
         if isinstance(written, tuple) and Script.parse(written) == Script(self.command, self.floating_ips):
             return written
         return self.words if self.floating_ips is None else self.floating_ips._replace(command=self.words).run

@@ -1,6 +1,10 @@
 """What the flags of a command change in a job. No I/O; `zraft.job.flags` makes an edit of what was typed.
 
 A *script* is a hook, or the health check. A flag gives it as a path or as a `TypedLine`, or removes it with ``none``.
+
+An *event* is the key of a script in the section ``hooks``, such as ``leader`` or ``check``. `JobEdit.apply` first sets
+the floating IPs, then each script, and last the settings that all scripts share. Throughout, `_given` drops the values
+that are None, so that a flag which is not given changes nothing.
 """
 
 import os
@@ -129,6 +133,7 @@ class JobEdit(msgspec.Struct, frozen=True):
     def flags_with_lines(self) -> dict[str, str]:
         """The flags that give a line for the shell, by event."""
         fields = [field for field, value in self.flags.items() if isinstance(value, TypedLine)]
+        # The event is the second part of a key such as "hooks.leader".
         return {FLAGS[field].key.split(".")[1]: self.flag_of(field) for field in fields}
 
     def flag_of(self, field: str) -> str:
@@ -182,13 +187,16 @@ class JobEdit(msgspec.Struct, frozen=True):
                 new = _reset(new, _MODE_SETTINGS)
         implied_sigterm = None if new.sigterm == "main" else self.sigterm  # A saved choice beats a default.
         signals = _given(stop_signal=self.stop_signal, sigterm=self.signal_to or implied_sigterm)
+        # The configuration has the mode as plain text, and not as a `Mode`.
         return replace(new, **_given(mode=mode and str(mode), on_success=self.on_success), **signals)
 
     def _follower(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Hook | None:
         new = _hook(job.follower, self.follower, rules, directory)
         if new is not None and rules is Rules.AFRESH and "follower" in self.new_scripts:
             new = _with_job_environment(new, job.follower, job, leader)
-        return new and replace(new, **_given(timeout_ms=_ms(self.follower_timeout_s)))
+        if new is None:
+            return None
+        return replace(new, **_given(timeout_ms=_ms(self.follower_timeout_s)))
 
     def _check(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Check | None:
         given = self.check or self.leader_check
@@ -200,7 +208,9 @@ class JobEdit(msgspec.Struct, frozen=True):
             new = _with_command(new, given, rules, directory)
             if rules is Rules.AFRESH:
                 new = _with_job_environment(new, job.check, job, leader)
-        return new and replace(new, **_given(start_period_ms=_ms(self.start_period_s)))
+        if new is None:
+            return None
+        return replace(new, **_given(start_period_ms=_ms(self.start_period_s)))
 
     def _power_off(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Hook | None:
         new = _hook(job.power_off, self.power_off, rules, directory)
@@ -220,7 +230,9 @@ class JobEdit(msgspec.Struct, frozen=True):
 
     def _shared(self, event: str) -> dict[str, Any]:
         """Return what the flags set in a script of any kind."""
-        fields = _given(cwd=self.cwd and os.path.abspath(self.cwd))
+        fields: dict[str, Any] = {}
+        if self.cwd is not None:
+            fields["cwd"] = os.path.abspath(self.cwd)
         if self.env_file is not None:
             fields["env_file"] = None if self.env_file == NONE else os.path.abspath(self.env_file)
         if event in self.inherit_env:
@@ -232,14 +244,14 @@ def _hook(old: Hook | None, given: Given | None, rules: Rules, directory: str | 
     """Return a hook with another command, or without its command. Its floating IPs stay."""
     if given is None:
         return old
-    if not isinstance(given, Path | TypedLine):
+    if not isinstance(given, Path | TypedLine):  # It is ``none``.
         if old is None or old.floating_ips is None:
             return None
         return Hook(floating_ips=old.floating_ips, mode=old.mode) if old.command else old
     if old is None:
         old = Hook(as_written=str(given) if isinstance(given, Path) else None)
     elif old.command is None and old.timeout_ms == CLEANUP_MS:
-        old = replace(old, timeout_ms=None)
+        old = replace(old, timeout_ms=None)  # That short timeout was only meant for removing addresses.
     return _with_command(old, given, rules, directory)
 
 

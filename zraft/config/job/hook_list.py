@@ -87,7 +87,9 @@ def _changes(old: _Script, new: _Script, file: Path) -> dict[str, Any]:
 
 def _without_key(text: str, name: str) -> str:
     """Return the text without a key of ``hooks``, or without the whole section if that is its only key."""
-    return without(text, ("hooks",) if [*_section(text)] == [name] else ("hooks", name))
+    is_only_key = [*_section(text)] == [name]
+    place = ("hooks",) if is_only_key else ("hooks", name)
+    return without(text, place)
 
 
 def _section(text: str) -> dict[str, Any]:

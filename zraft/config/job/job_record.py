@@ -144,13 +144,16 @@ def _entry(directory: str, typed_in: str, base: FileBase) -> PathEntry:
     """
     if not os.path.isabs(directory):
         return PathEntry(directory)
+    # The *release* is the real directory in which the job was typed. A directory in it is spelled through `typed_in`,
+    # with that path's links. The first spelling that can be saved as a relative path wins.
     release = Path(os.path.realpath(typed_in))
     real = Path(os.path.realpath(directory))
     spellings = [real] if ".." in Path(directory).parts else [Path(directory), real]
-    in_release = [each for each in spellings if each.is_relative_to(release) and release.parents]
+    in_release = [each for each in spellings if each.is_relative_to(release) and release.parents]  # Not for "/".
     if in_release:
         directory = str(typed_in / in_release[0].relative_to(release))
-    for spelling in [directory] if in_release else map(str, spellings):
+    candidates = [directory] if in_release else map(str, spellings)
+    for spelling in candidates:
         if not os.path.isabs(saved := base.saved_path(spelling)):
             return PathEntry(saved, in_project=True)
     return PathEntry(directory)
