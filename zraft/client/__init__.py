@@ -181,6 +181,7 @@ _NAMES = {
     "zraft.wire.requests": "From Header Member Members Status",
 }
 _HOMES = {name: module for module, names in _NAMES.items() for name in names.split()}
+"""The module that defines each exported name."""
 
 
 def __getattr__(name: str) -> Any:

@@ -1,4 +1,7 @@
-"""Recognizes addresses that are written as for other clients, and says how to write them for `Client`."""
+"""Recognizes addresses that are written as for other clients, and says how to write them for `Client`.
+
+Users also pass secret keys by mistake. So an error message never repeats an argument that may contain one.
+"""
 
 import os
 import re
@@ -21,7 +24,8 @@ def check_config(config: object) -> None:
         return
     if isinstance(config, str):
         is_address = ":" in config and all(re.fullmatch(_HOST_AND_PORT, each.strip()) for each in config.split(","))
-        if not (is_address or has_key(config)) or os.path.exists(config):
+        looks_like_path = not (is_address or has_key(config))
+        if looks_like_path or os.path.exists(config):
             return
     raise ConfigError(f"{_shown(config)} is neither a configuration nor its path; {_advice(_listed(config))}")
 
@@ -71,6 +75,7 @@ def _as_endpoints(address: object) -> list[str]:
     """Return an address in any common notation as endpoints; an empty list if it is none, or may contain a key."""
     match address:
         case (str(host), int(port) | str(port)) if str(port).isdecimal() and not has_key(f"{host} {port}"):
+            # An IPv6 address needs brackets.
             return [f"tcp://[{host.strip('[]')}]:{port}" if ":" in host else f"tcp://{host}:{port}"]
         case str() if has_key(address):
             return []

@@ -2,6 +2,9 @@
 
 Each task runs the same operations as the blocking client, and awaits their calls. Only `close` and the rare calls
 outside the session, such as `status`, need a thread; they use the thread pool of asyncio.
+
+Each class here wraps an object of the blocking client, which it keeps in `_part`. ``awaited(method)`` turns a method of
+that object into a coroutine method. `perform` and `call` do the same for a single use; see `calls.awaiting`.
 """
 
 import asyncio
@@ -269,6 +272,7 @@ class AsyncKeyValueClient:
             backlog=backlog,
             stale=stale,
         )
+        # Without a revision, the watch starts at the present one. So ask for that now, before any later write.
         opening = None if start_revision else start_before_writes(caller, program(asks_revision_first=True))
         return AsyncWatch(lambda: perform(caller, program()), opening, can_start_late=initial)
 
@@ -290,24 +294,27 @@ class AsyncWatch:
         can_start_late: bool = False,
     ) -> None:
         self._start = start
+        """Makes a new attempt to open the watch."""
         self._can_start_late = can_start_late
         """Whether a later start misses nothing, because the watch begins with the entries that are there."""
         self._opening = {} if opening is None else {this_process(): opening}
-        """The first attempt to open the watch, if it was made at the call. A forked child makes its own."""
+        """By process: the first attempt to open the watch, if it was made at the call. A forked child makes its own."""
         self.on_news: Callable[[], object] | None = None
         self._starting: asyncio.Task[Watch] | None = None
         """The task that opens the watch. It outlives a cancelled reader, so the next reader misses no change."""
         self._watch: Watch | None = None
         """The underlying watch, once it is open."""
         self._mailbox: Mailbox | None = None
-        """The mailbox of the event loop that read from this watch last."""
+        """The queue through which other threads wake the event loop that read from this watch last."""
         self._news = asyncio.Event()
+        """Set when changes have arrived, or the watch has ended."""
         self._is_closed = False
 
     async def _begun(self) -> Watch:
         """Return the underlying watch; open it at the first call. Bind the wakeups to the running event loop."""
         if self._mailbox is not (mailbox := Mailbox.here()):
-            self._mailbox, self._news = mailbox, asyncio.Event()
+            self._news = asyncio.Event()
+            self._mailbox = mailbox
         if self._watch is not None:
             return self._watch
         if self._starting is None or _has_failed(self._starting):
@@ -347,7 +354,9 @@ class AsyncWatch:
     def lags_behind(self, revision: int) -> bool:
         """Return whether changes before `revision` may still be on their way. A paused watch awaits none."""
         watch = self._watch
-        return not self._is_closed and (watch is None or (watch.next < revision and not watch.is_full))
+        if self._is_closed:
+            return False
+        return watch is None or (watch.next < revision and not watch.is_full)
 
     def __aiter__(self) -> AsyncIterator[Change]:
         return self
@@ -459,6 +468,7 @@ class AsyncLease:
         self._is_revoked = False
 
     async def _begin(self) -> Self:
+        """Ask the cluster for a lease, unless this object has one that is not revoked."""
         async with self._granting:
             if self._lease is None or self._is_revoked:
                 self._lease = await self._grant()
@@ -494,6 +504,7 @@ class AsyncLease:
         await self._end(is_unwinding=False)
 
     async def _end(self, *, is_unwinding: bool) -> None:
+        """Revoke the lease. `is_unwinding` says that an exception is leaving its block, so the wait is short."""
         async with self._granting:
             self._is_revoked = True
         if self._lease is not None:
@@ -571,6 +582,7 @@ class AsyncElection(_AsyncCandidate):
         async with AsyncWatch(functools.partial(call, self._part.changes, revision + 1)) as changes:
             async for change in changes:
                 revision = max(revision, change.entry.mod_revision)
-                before, (entry, revision) = entry, await call(self._part.first, revision)
+                before = entry
+                entry, revision = await call(self._part.first, revision)
                 if entry != before:
                     yield entry, revision

@@ -1,4 +1,14 @@
-"""The less common parts of `AsyncClient`. Each method takes its code, types and docstring from the blocking client."""
+"""The less common parts of `AsyncClient`. Each method takes its code, types and docstring from the blocking client.
+
+Each class wraps a part of the blocking client, such as `Client.leases`. A method becomes a coroutine method in one of
+two ways, which look the same to the caller:
+
+* ``awaited(method)`` is for a method that only describes its requests, an `operation`. The calling task sends them and
+  awaits the answers, so no thread is needed.
+* ``threaded(method)`` is for any other method, which may block. It runs in a thread of asyncio's pool.
+
+``submitting(method)`` is the ``submit_`` variant of a method, which returns a future.
+"""
 
 from typing import Generic
 
@@ -15,6 +25,8 @@ from zraft.errors import Unavailable
 
 
 class _AsyncPart(Generic[Part]):
+    """The base of the wrappers. `awaited` and `threaded` find the blocking object in `_part`."""
+
     def __init__(self, part: Part) -> None:
         self._part = part
 

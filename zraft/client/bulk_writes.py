@@ -76,7 +76,7 @@ class BulkWrite:
     def _delete_if_unchanged(self, entries: list[KeyValue]) -> bool:
         """Delete a range unless it has a newer key, which may be that of a lock; return whether it was deleted."""
         start = entries[0].key
-        end = entries[-1].key + b"\0"
+        end = entries[-1].key + b"\0"  # The first key after the last entry, since the end is exclusive.
         newest = max(entry.mod_revision for entry in entries)
         unchanged = Compare(start, "mod_revision", "<", newest + 1, end=end)
         try:
@@ -98,6 +98,7 @@ class BulkWrite:
         if error is None:
             return
         progress = f"the cluster confirmed the change of {self._written:,} of {self._total:,} keys"
+        # `Unavailable` would tell the caller that nothing has changed.
         if self._written and isinstance(error, Unavailable):
             raise OutcomeUnknown(f"{progress}, and then was unavailable; repeat the call to change the rest") from error
         error.add_note(progress)

@@ -1,4 +1,9 @@
-"""The catalog: registers, changes, fetches and deletes brokers, topics, partitions and producers."""
+"""The catalog: registers, changes, fetches and deletes brokers, topics, partitions and producers.
+
+Each method builds a `Call`: an encoded command or query, with the function that reads its answer. `@operation` sends
+that call and waits, so the user gets an ``X`` where the annotation says ``Call[X]``. A reading function that returns a
+`NextQuery` asks for another page.
+"""
 
 import re
 from collections.abc import Callable, Sequence
@@ -170,6 +175,7 @@ class RecordClient(Generic[Name, AnyRecord]):
 
     _kind: Kind
     _key: Callable[[Any], Key]
+    """The type of key that is built from a record's name, such as `BrokerKey`."""
 
     def __init__(self, client: Caller) -> None:
         self._caller = client
@@ -197,12 +203,15 @@ class RecordClient(Generic[Name, AnyRecord]):
     submit_delete = submitting(delete)
 
     def _list(self, owner: BrokerKey | TopicKey | None) -> Call[Records[AnyRecord]]:
+        """Return the call that lists the records of this kind: all, or those of the broker or topic `owner`."""
         fetch = Fetch(kind=self._kind, owner=owner)
         pages = Pages(fetch)
 
         def read(result: bytes) -> Any:
             whole = pages.read(result)
-            return whole if isinstance(whole, NextQuery) else getattr(whole, f"{self._kind}s")
+            if isinstance(whole, NextQuery):
+                return whole
+            return getattr(whole, f"{self._kind}s")  # The field of `Metadata` for this kind, such as `brokers`.
 
         return _query(fetch, read)
 
@@ -229,6 +238,7 @@ class BrokerFields(TypedDict, total=False):
 
 
 _UNCHANGED: BrokerFields = {"host": None, "port": None, "security_protocol": None, "rack_id": None, "status": None}
+"""The defaults for a change of a broker: None leaves a field as it is."""
 
 
 class Brokers(Unowned[BrokerName, Broker]):
@@ -333,6 +343,7 @@ class Partitions(RecordClient[PartitionName, Partition]):
             leader must be in isr, and defaults to the first one in it.
         """
         complete = _complete(fields)
+        # In a change, None means "unchanged". A new partition needs an empty list in its place.
         lists: dict[str, Any] = {name: complete[name] or () for name in ("removing_replicas", "adding_replicas")}
         return _command(RegisterPartition(TopicKey(topic), partition_id, tuple(replicas), **(complete | lists)))
 
@@ -457,9 +468,12 @@ _STEP = re.compile(r"\[(\d+)\]")
 
 def _with_field_names(request: Any, message: str) -> str:
     """Replace the positions in an error message of msgspec by the names of the fields."""
-    return _PATH.sub(
-        lambda found: f"`{_field_path(request, [int(each) for each in _STEP.findall(found[0])])}`", message
-    )
+
+    def named(path: re.Match[str]) -> str:
+        steps = [int(each) for each in _STEP.findall(path[0])]
+        return f"`{_field_path(request, steps)}`"
+
+    return _PATH.sub(named, message)
 
 
 def _field_path(value: Any, steps: list[int]) -> str:
@@ -529,6 +543,8 @@ OneKind = TypeVar("OneKind", bound=Record)
 
 
 def _metadata(revision: int, records: dict[str, Record], deleted: list[Deleted]) -> Metadata:
+    """Sort `records`, which are given by uuid, into the lists of a `Metadata`."""
+
     def of(kind: type[OneKind]) -> list[OneKind]:
         return [record for record in records.values() if isinstance(record, kind)]
 

@@ -1,4 +1,9 @@
-"""The public entry point: `Client`, a program's connection to a cluster."""
+"""The public entry point: `Client`, a program's connection to a cluster.
+
+A client keeps its connection in a `Caller`, which all its parts share. A method with `@operation` only describes its
+requests, and the decorator has the `Caller` carry them out. So the user gets an ``X`` where the annotation says
+``Call[X]`` or ``Program[X]``.
+"""
 
 import errno
 import functools
@@ -103,6 +108,7 @@ class Client:
         elif isinstance(config, str) and config.startswith(("tcp://", "ipc://")) and endpoints is None:
             endpoints = [config]
             config = None
+        # Exactly one of the two must be known by now.
         if (config is None) == (endpoints is None):
             raise ConfigError(
                 "a client needs either config= or endpoints=; "
@@ -116,7 +122,7 @@ class Client:
             raise ConfigError(f"timeout_s is {timeout_s:g}; it must be above 0")
         topology = None
         patience_s = _PATIENCE_UNKNOWN_S
-        seeds = []
+        seeds = []  # Without a configuration: the endpoints at which the client asks for the topology.
         if config is not None:
             config = config if isinstance(config, Config) else configuration.load(file_of(config))
             topology = Topology.of(config) if node is None else Topology.of_one(config, node)
@@ -126,13 +132,15 @@ class Client:
         if topology is None and not seeds:
             raise ConfigError("endpoints is empty; name the client endpoint of at least one node")
         try:
-            self._caller = Caller(topology, seeds, patience_s, timeout_s, keyring_of_variable() if seeds else None)
+            keyring = keyring_of_variable() if seeds else None
+            self._caller = Caller(topology, seeds, patience_s, timeout_s, keyring)
         except zmq.ZMQError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
                 raise ConfigError("a client cannot open its sockets: too many open files; raise ulimit -n") from error
             raise ConfigError(f"not endpoints (tcp://host:port or ipc://path): {', '.join(seeds)}: {error}") from error
         self._config = config
         self._mounted = {} if config is None else config.machines
+        """The user's state machines in the configuration: the path of each class, by the name of the machine."""
         self.kv = KeyValueClient(self._caller)
         """The key-value store."""
         self.leases = LeaseClient(self._caller)
@@ -290,6 +298,7 @@ class Client:
         return Semaphore(self._caller, name, slots, ttl_s, wait_s=wait_s)
 
     def _lock_times(self, ttl_s: float, grace_s: float) -> "LockTimes":
+        """Return when work under a lock must stop. Without a configuration, the default timeouts are assumed."""
         from zraft.client.patterns.lock_times import checked_times  # noqa: PLC0415
 
         return checked_times(self._config or Config(()), ttl_s, grace_s, ("ttl_s", "grace_s"))
@@ -460,7 +469,8 @@ def _of_variables() -> Config | None:
     if os.environ.get("ZRAFT_DISCOVERY_DNS"):
         return configuration.load(None)
     try:
-        (path_here := run_directory() / FILE).stat()
+        path_here = run_directory() / FILE
+        path_here.stat()
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:

@@ -1,4 +1,10 @@
-"""`DistDict`: a dict whose items are stored in the cluster."""
+"""`DistDict`: a dict whose items are stored in the cluster.
+
+In this module, a *key* is what the user gives, and a *name* is that key with the dict's prefix, as the store has it. An
+atomic method reads an entry, and then writes with a compare-and-set on its revision; it repeats both if another client
+came between. A cached dict also has a `Mirror`, a copy in memory. Every write to the cluster, and every read from it,
+is passed on to that copy by `_note`.
+"""
 
 import random
 import time
@@ -39,6 +45,7 @@ class _Missing:
 
 
 _BACKOFF_S = 0.002
+"""The unit of the random pause after a conflict between two increments."""
 _jitter = random.SystemRandom()
 MISSING: Final = _Missing()
 """Stands for the absence of a value, because None is a value."""
@@ -115,6 +122,7 @@ class DistDict(MutableMapping[str, Any]):
             weakref.finalize(self, mirror.close).atexit = False
 
     def __getstate__(self) -> dict[str, Any]:
+        # A cache cannot be pickled, so the state says only whether there is one.
         return vars(self) | {"_mirror": self._mirror is not None, "_encoding": self._encoding.name.lower()}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -179,9 +187,9 @@ class DistDict(MutableMapping[str, Any]):
             value = self._encoding.encode(default)
             revision = self._swap(name, None, value)
             if revision is not None:
-                return self._encoding.value_of(
-                    KeyValue(name.encode("utf-8", "surrogateescape"), value, revision, revision, 1)
-                )
+                # Return the value as a read would: decoded from the entry that the store now has, in version 1.
+                created = KeyValue(name.encode("utf-8", "surrogateescape"), value, revision, revision, 1)
+                return self._encoding.value_of(created)
 
     def pop(self, key: str, default: Any = MISSING) -> Any:
         """Remove `key` and return its value; atomic. If it is missing, return `default` or raise KeyError."""
@@ -209,7 +217,7 @@ class DistDict(MutableMapping[str, Any]):
         raise KeyError("the dict is empty")
 
     def _first_item(self) -> KeyValue | None:
-        """Return the entry of the first item, from the cluster."""
+        """Return the entry of the first item, from the cluster. Keys of locks may precede it, so read more and more."""
         limit = 1
         while True:
             entries = self._kv.list(self._prefix, limit=limit)
@@ -264,9 +272,11 @@ class DistDict(MutableMapping[str, Any]):
             value = 0 if entry is None else self._encoding.value_of(entry)
             if type(value) is not int:
                 raise InvalidRequest(f"the value of {name} is a {type(value).__name__}, not a whole number")
-            if (total := value + by) not in COUNTS:
+            total = value + by
+            if total not in COUNTS:
                 raise TooLarge("the sum does not fit into 64 bits with a sign")
-            if revision := self._replace_value(name, entry, data := self._encoding.encode(total)):
+            data = self._encoding.encode(total)
+            if revision := self._replace_value(name, entry, data):
                 self._note(name, data, revision, 0 if entry is None else entry.lease)
                 break
             time.sleep(_jitter.uniform(0, _BACKOFF_S * min(conflicts + 1, 10)))
@@ -292,7 +302,7 @@ class DistDict(MutableMapping[str, Any]):
         caller = self._client._caller
         if entries and caller.limits is None:
             caller.topology()  # Without the limits, an oversized value would be found only after others were written.
-        put = described(self._kv.put)
+        put = described(self._kv.put)  # Builds and validates the call of a put, without sending it.
         writes = [KeyWrite(name, data, put(name, data)) for name, data in entries]
         BulkWrite(caller, len(writes), self._note).run(writes)
 
@@ -306,6 +316,8 @@ class DistDict(MutableMapping[str, Any]):
             revision = self._kv.transaction(then=[Delete(self._prefix, prefix=True)]).revision
             self._mirror.note_empty(revision)
         else:
+            # Without a prefix, the keys of locks lie among the items and must stay. So delete each run of adjacent
+            # items as one range.
             self._mirror.reload()
             keys = set(self)
             entries = self._mirror.consistent_entries()
@@ -427,6 +439,7 @@ class DictWatch:
     ) -> None:
         self._changes = changes
         self._shows = shows
+        """Returns whether an entry is an item of the dict, and not for example the key of a lock."""
         self._key = key
         self._value = value
 
@@ -438,7 +451,9 @@ class DictWatch:
             change = next(self._changes)
             entry = change.previous if change.removed and change.previous else change.entry
             if self._shows(entry):
-                return self._key(entry), MISSING if change.removed else self._value(entry)
+                key = self._key(entry)
+                value = MISSING if change.removed else self._value(entry)
+                return key, value
 
     def close(self) -> None:
         """Stop watching."""

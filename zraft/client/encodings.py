@@ -57,6 +57,7 @@ class Encoding(NamedTuple):
 
     def value_of(self, entry: KeyValue) -> Any:
         """Decode the value of an entry; raise `InvalidRequest`, naming the key, if the value has another format."""
+        # The text "0" to "9", as a shell writes it, is also valid msgpack: the numbers 48 to 57.
         if len(entry.value) == 1 and entry.value.isdigit() and self.dump is _dump_msgpack:
             _warn_of_digit(entry)
         try:
@@ -68,7 +69,9 @@ class Encoding(NamedTuple):
 def _dump_msgpack(value: Any) -> bytes:
     """Encode as msgpack, with 48 to 57 as ``uint 8``: their shortest form is the same byte as the texts 0 to 9."""
     data = msgspec.msgpack.encode(value)
-    return b"\xcc" + data if data.isdigit() else data
+    if data.isdigit():
+        return b"\xcc" + data  # 0xcc is the tag of ``uint 8``.
+    return data
 
 
 def _warn_of_digit(entry: KeyValue) -> None:

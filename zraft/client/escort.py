@@ -1,6 +1,9 @@
 """The client of the escort, a demo state machine that moves the nodes as a formation on a plane.
 
 Positions are returned in the units in which moves are given. A coordinate that is a whole number is an int.
+
+`@operation` sends the `Call` that a method returns, and waits. So the user gets an ``X`` where the annotation says
+``Call[X]``. The state machine stores coordinates as whole numbers: `vector` converts to them, and `units` back.
 """
 
 from collections.abc import Callable
@@ -163,7 +166,8 @@ def _read_formation(result: bytes) -> Formation:
         Position(stand.node, stand.role, None if stand.position is None else units(stand.position))
         for stand in found.stands
     ]
-    return Formation(positions, found.step, None if found.marching is None else _march(found.marching))
+    march = None if found.marching is None else _march(found.marching)
+    return Formation(positions, found.step, march)
 
 
 def _pages() -> Callable[[bytes], StepList | NextQuery]:

@@ -105,9 +105,14 @@ class HistoryClient:
     def _confirmed(
         self, past: Past, note: Note, *, unconfirmed: bool, submit: "Callable[[], Future[list[Item]]]"
     ) -> list[Item]:
-        """Run a query of the replicated history. With `unconfirmed`, return an empty list if there is no leader."""
+        """Return the result of the query that `submit` sends to the leader.
+
+        If there is no leader, raise `Unavailable`; with `unconfirmed`, tell `note` and return an empty list instead.
+        `past` shows which nodes have just failed to answer.
+        """
         if not unconfirmed:
             return self._client.wait(submit())
+        # Without a majority there is no leader, and the query would only run into its timeout.
         if 2 * len(past.unanswered) < len(self._client.topology().endpoints):
             with suppress(Unavailable):
                 return self._client.wait(submit())
@@ -162,6 +167,7 @@ class HistoryClient:
     def _read_past(
         self, kinds: list[str], note: Note, nodes: Iterable[NodeId] | None = None, since_ms: int = 0
     ) -> Past:
+        """Ask `nodes` for their recorded events, and add those of this host's `records`; update `silence`."""
         topology = self._client.topology()
         asked = list(topology.endpoints) if nodes is None else list(nodes)
         removed = self.records.former(asked) if self.records is not None else []
@@ -266,18 +272,18 @@ def hook_runs(events: Iterable[Event]) -> list[HookRun]:
     event names the process that started the run. A run whose end no event reports, as after a power cut, gets the
     reason ``end_unknown`` once a later process of its node has started a run.
     """
-    runs: dict[tuple[NodeId, str, int], HookRun] = {}
-    newest: dict[NodeId, tuple[str, HookRun]] = {}
+    runs: dict[tuple[NodeId, str, int], HookRun] = {}  # By node, process and number of the run.
+    newest: dict[NodeId, tuple[str, HookRun]] = {}  # By node: its last run that started, and the process of that.
     for event, body in decoded_in_order(events):
         if not isinstance(body, HookEvent) or body.state not in (*_FINAL_STATES, HookState.STARTED):
             continue
-        process = body.life or event.boot_id
+        process = body.life or event.boot_id  # `life` is set if an earlier process of the node started the run.
         fresh = HookRun(event.node, body.seq, body.event, body.term, target=body.target)
         run = runs.setdefault((event.node, process, body.seq), fresh)
         _update(run, body, event.wall_ms if body.at_ms is None else body.at_ms)
         if body.state == HookState.STARTED:
             earlier_process, earlier = newest.get(event.node, (process, run))
-            if earlier_process != process and earlier.ended is None:
+            if earlier_process != process and earlier.ended is None:  # The node has restarted during that run.
                 earlier.reason = "end_unknown"
             newest[event.node] = process, run
     return list(runs.values())

@@ -1,4 +1,8 @@
-"""The keys of clients: registers, lists and revokes them."""
+"""The keys of clients: registers, lists and revokes them.
+
+`@operation` sends the `Call` that a method returns, and waits. So the user gets an ``X`` where the annotation says
+``Call[X]``.
+"""
 
 from math import ceil
 
@@ -28,7 +32,7 @@ class KeysClient:
         """
         if lasts_s is not None and not 0 < lasts_s <= LASTS_MS_MAX // 1_000:
             raise InvalidRequest(f"{lasts_s:g} s: the time must be above 0, and at most {LASTS_MS_MAX // 1_000:,} s")
-        command = Create(name, public, role, raw(prefix), ceil((lasts_s or 0) * 1_000))
+        command = Create(name, public, role, raw(prefix), ceil((lasts_s or 0) * 1_000))  # 0 ms is no expiry.
         commands.check(command)
         return Call(MACHINE, encode(command), commands.decode_key)
 

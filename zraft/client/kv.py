@@ -1,4 +1,10 @@
-"""The key-value store: reads and writes entries."""
+"""The key-value store: reads and writes entries.
+
+Each method builds a `Call`: an encoded command or query, with the function that reads its answer. `@operation` sends
+that call and waits, so the user gets an ``X`` where the annotation says ``Call[X]``. A reading function that returns a
+`NextQuery` asks for another page. A `Program` is a generator that makes several calls, and ``steps(method)`` lets it
+use another operation.
+"""
 
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
@@ -71,12 +77,12 @@ class KeyValueClient:
         if lease is not None:
             if ttl_s is not None:
                 raise InvalidRequest("lease= and ttl_s= each say when the key goes; give one of them")
+            # The plain put command has no lease, so send a transaction with one put.
             return Call(_MACHINE, encoded((), [Put(key, value, lease)], ()), _read_revision)
         value = stored(value)
         write = _encode(commands.Put(self._checked_key(key, value), value))
-        return Call(
-            _MACHINE, write if ttl_s is None else expiring(milliseconds(ttl_s), write), commands.decode_revision
-        )
+        payload = write if ttl_s is None else expiring(milliseconds(ttl_s), write)
+        return Call(_MACHINE, payload, commands.decode_revision)
 
     submit_put = submitting(put)
 
@@ -177,9 +183,11 @@ class KeyValueClient:
             expected = stored(expected)
         if value is not None:
             value = stored(value)
-        command = commands.CompareAndSet(raw(key) if value is None else self._checked_key(key, value), expected, value)
+        raw_key = raw(key) if value is None else self._checked_key(key, value)  # The limits do not apply to a removal.
+        command = commands.CompareAndSet(raw_key, expected, value)
         write = _encode(command)
-        return Call(_MACHINE, write if ttl_s is None else expiring(milliseconds(ttl_s), write), commands.decode_swapped)
+        payload = write if ttl_s is None else expiring(milliseconds(ttl_s), write)
+        return Call(_MACHINE, payload, commands.decode_swapped)
 
     submit_compare_and_set = submitting(compare_and_set)
 
@@ -305,7 +313,11 @@ class KeyValueClient:
         stale: bool,
         asks_revision_first: bool = False,
     ) -> Program[Watch]:
-        """Begin a watch. With `asks_revision_first`, a cheap first query fixes the revision at which it starts."""
+        """Begin a watch. With `asks_revision_first`, a cheap first query fixes the revision at which it starts.
+
+        The first query reads the store's revision, and with `initial` also the entries. The watch begins right after
+        that revision. If the first query has only counted the entries, a second one reads them as of the same revision.
+        """
         start, end = _watched(key, prefix, end)
         if number(start_revision, "start_revision") and initial:
             raise InvalidRequest(
@@ -364,7 +376,8 @@ def _watched(key: str | bytes | None, prefix: str | bytes | None, end: str | byt
     if length > commands.KEY_BYTES_HIGHEST:
         raise TooLarge(f"no key is longer than {commands.KEY_BYTES_HIGHEST:,} bytes, and this has {length:,}")
     if end is None:
-        return start, end_of_prefix(start) if key is None else start + b"\0"
+        range_end = end_of_prefix(start) if key is None else start + b"\0"  # The second is the next possible key.
+        return start, range_end
     if b"" < raw(end) <= start:
         raise InvalidRequest("the end of a watch must come after its key; an empty end is the end of all keys")
     return start, raw(end)
@@ -406,6 +419,7 @@ class _Listing:
         self._limit = limit
         self._entries: Entries = []
         self._read_rest: Callable[[bytes], Found | NextQuery] | None = None
+        """Collects the pages of the `Range`; None until that query is sent."""
         self._has_history = True
         """Whether the cluster can read at a past revision. Version 0.1.0 cannot."""
         self._attempts = 1
@@ -424,7 +438,9 @@ class _Listing:
         """Add a page; return all entries, or the query for more."""
         if self._read_rest is not None:
             rest = self._read_rest(result)
-            return self._entries + rest.entries if isinstance(rest, Found) else NextQuery(rest.payload, self._refused)
+            if isinstance(rest, Found):
+                return self._entries + rest.entries
+            return NextQuery(rest.payload, self._refused)
         page = commands.decode_page(result)
         self._entries += page.entries
         if not page.more or 0 < self._limit <= len(self._entries):
@@ -442,7 +458,8 @@ class _Listing:
         if reason.startswith(commands.UNKNOWN_QUERY):
             self._has_history = False
         else:
-            self._entries, self._attempts = [], self._attempts + 1
+            self._entries = []
+            self._attempts += 1
         return self.next_page() if self._attempts <= LISTINGS_MAX else None
 
 

@@ -1,4 +1,9 @@
-"""The leases of the store: creates, ends and shows them."""
+"""The leases of the store: creates, ends and shows them.
+
+`@operation` carries out the `Call` or `Program` that a method returns, so the user gets an ``X`` where the annotation
+says ``Call[X]`` or ``Program[X]``. In a `Program`, ``yield call`` sends a call and gives its result. The *keeper* is
+the client's `LeaseKeeper`, whose thread renews and revokes leases.
+"""
 
 import threading
 from random import SystemRandom
@@ -27,8 +32,9 @@ class LeaseClient:
         """Create a lease that is not kept alive; return its number, which can be chosen, and its time to live."""
         if isinstance(ttl_s, bool) or not isinstance(ttl_s, int | float) or not 0 <= ttl_s <= commands.LEASE_S_MAX:
             raise InvalidRequest(f"{ttl_s!r} s: a lease lasts from 2 s to {commands.LEASE_S_MAX:,} s")
-        # The TTL is rounded up to whole seconds.
-        grant = Grant(number := number_of(number) or new_lease_number(), int(-(-ttl_s // 1)))
+        number = number_of(number) or new_lease_number()
+        whole_s = int(-(-ttl_s // 1))  # Rounded up.
+        grant = Grant(number, whole_s)
         return Call(MACHINE, encode(grant), lambda result: (number, commands.decode_done(result).seconds))
 
     @operation
@@ -47,7 +53,7 @@ class LeaseClient:
         number = number_of(number)
         found = yield Call(MACHINE, encode(ListLeases(number)), commands.decode_leases, From.LEADER)
         (left_ms,) = yield Call(LEASE_TIMES, encode(KeepAlive([number], renews)), commands.decode_times, From.LEADER)
-        if not found.leases or left_ms < 0:
+        if not found.leases or left_ms < 0:  # A negative time means that the lease has ended in between.
             return None
         return LeaseView(number, found.seconds, left_ms // 1_000, found.keys)
 
@@ -74,7 +80,7 @@ class LeaseClient:
             _, seconds = yield from steps(self.create)(ttl_s, number)
         except BaseException as error:
             if not isinstance(error, Exception):  # The caller was cancelled or interrupted, and the request goes on.
-                keeper.give_back(number)
+                keeper.give_back(number)  # Revoke the lease that the request may still create.
             raise
         lease = keeper.keep(number, seconds, sent_ms)
         lease.owner = self._caller

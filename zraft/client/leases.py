@@ -62,6 +62,7 @@ class Loss(threading.Event):
     """
 
     _lease: "weakref.ref[Lease] | None" = None
+    """The lease to which `follow` has bound the event, and `_process` the process in which it did."""
     _process = 0
     _has_expired = False
 
@@ -78,6 +79,7 @@ class Loss(threading.Event):
 
     def follow(self, lease: "Lease") -> None:
         """Bind the event to `lease`: it counts as set once the lease may have expired, and in any forked child."""
+        # One statement, so that `is_set` in another thread does not find a lease without its process.
         self._process, self._lease = this_process(), weakref.ref(lease)
 
     @property
@@ -167,6 +169,7 @@ class Lease:
     def renewed(self, sent_ms: float) -> None:
         """Extend the lease's validity, because the cluster has confirmed the keep-alive sent at `sent_ms`."""
         self.confirmed_ms = sent_ms
+        # In the worst case, this host's clock is slow and the leader's is fast.
         self.valid_until_ms = sent_ms + self.ttl_s * 1_000 * (1 - CLOCK_DRIFT_MAX) / (1 + CLOCK_DRIFT_MAX)
         self.renew_ms = sent_ms + _interval_ms(self.ttl_s)
         self.tell()
@@ -260,6 +263,7 @@ class Renewals:
         due = [lease for lease in self._leases if lease.renew_ms <= now]
         if not due or self._asked is not None:
             return None
+        # Also renew the leases that will be due soon, so that they share this request.
         due += [each for each in self._leases if now < each.renew_ms <= now + EARLY_SHARE * _interval_ms(each.ttl_s)]
         del due[commands.CHANGES_MAX :]
         self._asked = due, now
@@ -268,20 +272,22 @@ class Renewals:
     def wakes_at(self) -> float | None:
         """Return when to call `expire` and `due` next, unless an answer comes before; None if there is no lease."""
         times = [each.valid_until_ms for each in self._leases]
+        # While a keep-alive is in flight, no other one can be sent.
         times += [each.renew_ms for each in self._leases if self._asked is None]
         return min(times, default=None)
 
     def answered(self, left_ms: list[int] | None, now: float, revision: int = 0) -> None:
         """Process the answer to the keep-alive in flight: each lease's remaining time, or None if it failed."""
         assert self._asked is not None, "no keep-alive is in flight"
-        (leases, sent_ms), self._asked = self._asked, None
+        leases, sent_ms = self._asked
+        self._asked = None
         if left_ms is None:
             for lease in leases:
                 lease.renew_ms = now + AGAIN_MS
             return
         for lease, left in zip(leases, left_ms, strict=True):
             lease.revision = revision
-            if left < 0 or lease.lost.is_set():
+            if left < 0 or lease.lost.is_set():  # A negative time means that the cluster no longer has the lease.
                 self._lose(lease)
             else:
                 lease.renewed(sent_ms)

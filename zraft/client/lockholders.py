@@ -6,6 +6,8 @@ clients write no note. A singleton, a semaphore or a once adds its kind and the 
 acquires the lock.
 
 The queues are found through the leases, so that keys without a lease cost nothing.
+
+A `Program` is a generator that makes calls to the cluster: it yields each call or wait, and gets the result.
 """
 
 import os
@@ -47,6 +49,7 @@ _NOTE_KEY = b"zraft.candidate.%x"
 """The key for the note of an election's candidate. It has no slash, so it is in no lock's queue."""
 _ONCE_PREFIX = commands.once_key(b"")
 _QUEUE_KEY = re.compile(rb".+/[0-9a-f]+", re.DOTALL)
+"""Matches a key in a lock's queue: the lock's name, a slash, and a lease in hexadecimal."""
 _NOTE_START = b'{"host":'
 _IN_FLIGHT = 256
 _KIND_SHOWN_MAX = 20
@@ -124,24 +127,31 @@ def own_note(kind: str = "", **fields: Any) -> bytes:
 
 def with_note(joining: Nested, limits: Limits | None, *, is_lock: bool) -> Nested:
     """Add this process's `Note` to the transaction that joins a lock's queue, unless it exceeds the size limits."""
-    (own,) = joining.then
+    (own,) = joining.then  # The put of the program's key in the queue.
     assert isinstance(own, Put), "it writes the key of the program"
     key = own.key if is_lock else _NOTE_KEY % number_of(own.lease)
     note = Put(key, own_note(), own.lease)
     if limits is not None and (len(key) > limits.key_bytes_max or len(note.value) > limits.value_bytes_max):
         return joining
-    return Nested(joining.when, [note] if is_lock else [own, note], joining.otherwise)
+    puts = [note] if is_lock else [own, note]
+    return Nested(joining.when, puts, joining.otherwise)
 
 
 def contenders(caller: Caller, name: str | bytes | None) -> Program[list[Contender]]:
-    """Return the holders and waiters of one lock or election, or of all; by name, and then in queue order."""
+    """Return the holders and waiters of one lock or election, or of all; by name, and then in queue order.
+
+    It reads, in this order: the keys of each queue, their values, the separate notes of elections' candidates, and the
+    time that each lease has left.
+    """
     if name is not None and not raw(name):
         raise InvalidRequest("the name is empty")
     names = [raw(name)] if name is not None else (yield from _names(caller))
     read = described(KeyValueClient(caller).read)
     ranges = (Range(each + b"/", end_of_prefix(each + b"/"), keys_only=True) for each in names)
     queues = yield from _all(caller, map(read, ranges))
-    queued = [pair for each, queue in zip(names, queues, strict=True) for pair in _queue_entries(each, queue.entries)]
+    queued: list[tuple[KeyValue, bytes | None]] = []  # Each contender's entry, with the key before it.
+    for queue_name, queue in zip(names, queues, strict=True):
+        queued += _queue_entries(queue_name, queue.entries)
     values = yield from _all(caller, (_value(entry.key) for entry, _ in queued))
     try:
         notes = yield from _all(caller, (_value(_NOTE_KEY % entry.lease) for entry, _ in queued))
@@ -149,8 +159,8 @@ def contenders(caller: Caller, name: str | bytes | None) -> Program[list[Contend
         notes = [b""] * len(queued)
     times = yield from _times_left(caller, [entry.lease for entry, _ in queued])
     return [
-        _contender(*pair, value, note, left_ms)
-        for pair, value, note, left_ms in zip(queued, values, notes, times, strict=True)
+        _contender(entry, behind, value, note, left_ms)
+        for (entry, behind), value, note, left_ms in zip(queued, values, notes, times, strict=True)
     ]
 
 
@@ -215,19 +225,21 @@ def _times_left(caller: Caller, leases: list[int]) -> Program[list[int]]:
     """Return the milliseconds until each lease expires, without renewing it; negative for a lease that is gone."""
     parts = (leases[start : start + commands.CHANGES_MAX] for start in range(0, len(leases), commands.CHANGES_MAX))
     asked = (_query(LEASE_TIMES, KeepAlive(part, renews=False), commands.decode_times) for part in parts)
-    return [left_ms for part in (yield from _all(caller, asked)) for left_ms in part]
+    answers = yield from _all(caller, asked)
+    return [left_ms for answer in answers for left_ms in answer]
 
 
 def _contender(entry: KeyValue, behind: bytes | None, value: bytes, second: bytes, left_ms: int) -> Contender:
     """Build a `Contender`. `value` is that of its key in the queue, and `second` that of its `_NOTE_KEY`, if any."""
     note = read_note(second or value)  # A lock has its note in the value, and an election in the second key.
-    host, pid = (None, None) if note is None else (note.host, note.pid)
     if note is not None and not second:
-        value = b""
+        value = b""  # The value is the note itself, and not a user's.
     name = _name_of(entry.key, entry.lease)
     left_s = max(0, left_ms) / 1_000
-    more = ("", None, None) if note is None else (note.kind, note.since_ms, note.slot)
-    return Contender(name, behind, host, pid, entry.create_revision, entry.lease, left_s, value, *more)
+    contender = Contender(name, behind, None, None, entry.create_revision, entry.lease, left_s, value)
+    if note is None:
+        return contender
+    return contender._replace(host=note.host, pid=note.pid, kind=note.kind, since_ms=note.since_ms, slot=note.slot)
 
 
 def read_note(data: bytes) -> Note | None:

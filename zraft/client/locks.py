@@ -10,6 +10,14 @@ can do no harm.
 
 `QueueEntry` has the logic, and uses no thread, socket or clock. `Waiter` drives it through a client, and the simulator
 in virtual time.
+
+`Lock` and `Election` are what programs use. Each call that wants the lock is an `Attempt`. It first waits for earlier
+attempts on the same object. Then it gets a lease, writes its key, and waits in the queue as a `Waiter`. The waiter that
+has acquired the lock is the *holder*.
+
+Threads and asyncio tasks share this code. So a method that waits is a `Program`: a generator that yields each call or
+wait, and gets its result. `@operation` turns it into a blocking method, and ``steps(method)`` lets one program use
+another.
 """
 
 import threading
@@ -112,6 +120,7 @@ class QueueEntry(ABC):
         Unavailable
             The lease was lost while waiting, or the key was deleted.
         """
+        # The answer has this entry's key first, and then its predecessor, if any. It is empty if both are gone.
         own, *before = [entry.key for entry in found.entries] or [b""]
         self.check_lease(now_ms, has_key=own == self.key)
         if self._own is None:
@@ -261,8 +270,10 @@ def waiting_time(timeout_s: float | None, timeout: float | None, blocking: bool)
     if isinstance(timeout_s, bool):  # The first argument of `threading.Lock.acquire` is `blocking`.
         blocking = blocking and timeout_s
         timeout_s = None
-    given = [each for each in (timeout_s, None if timeout == -1 else timeout) if each is not None]
-    if len(given) + (not blocking) > 1:
+    if timeout == -1:  # For `threading.Lock`, this means no limit.
+        timeout = None
+    given = [each for each in (timeout_s, timeout) if each is not None]
+    if len(given) > 1 or (given and not blocking):
         raise InvalidRequest("acquire takes one of timeout_s, timeout and blocking=False")
     return next(iter(given), None) if blocking else 0.0
 
@@ -325,11 +336,13 @@ class Waiter(QueueEntry):
             self._warn_of_foreign_key(found.entries[1:])
             yield from self._before_waiting(attempt)
             may_wait = attempt.prepare_sleep()
+            # After the timeout, a semaphore's waiter may get a little more time. A lock's waiter gets none.
             overtime_s = 0.0 if may_wait else (yield from self._overtime_s())
             if not (may_wait or overtime_s):
                 return False
             with self.watch_before(attempt.woken.ring):
-                yield attempt.sleep() if may_wait else Wait(attempt.woken, overtime_s)
+                pause = attempt.sleep() if may_wait else Wait(attempt.woken, overtime_s)
+                yield pause
             if attempt.given_up.is_set():
                 return False
             self._caller.connection.check_open()
@@ -410,6 +423,7 @@ class _Candidate:
         self._name = name
         self._ttl_s = ttl_s
         self._kind = kind
+        """The pattern that uses this lock: singleton, semaphore or once. Empty for a plain lock or an election."""
         self._kv = KeyValueClient(caller)
         self._by_process: dict[int, tuple[deque[Attempt], dict[Waiter, Attempt]]] = {}
         """The attempts and the holder for each process, so that a forked child inherits neither."""
@@ -435,14 +449,17 @@ class _Candidate:
     @property
     def _attempts(self) -> deque[Attempt]:
         """The attempts to acquire this lock, oldest first. Only the first is in the cluster's queue, or holds."""
-        return self._of_process()[0]
+        attempts, _ = self._of_process()
+        return attempts
 
     @property
     def _holders(self) -> dict[Waiter, Attempt]:
         """The current holder, if any, with its attempt. Of several threads that release, only one can pop it."""
-        return self._of_process()[1]
+        _, holders = self._of_process()
+        return holders
 
     def _of_process(self) -> tuple[deque[Attempt], dict[Waiter, Attempt]]:
+        """Return the attempts and the holders of the current process."""
         process = this_process()
         return self._by_process.get(process) or self._by_process.setdefault(process, (deque(), {}))
 
@@ -547,16 +564,18 @@ class _Candidate:
 
     def _wait_in_queue(self, value: bytes, attempt: Attempt) -> Program[Waiter | None]:
         """Get a lease, join the cluster's queue, and wait; return the holding `Waiter`, or None after leaving again."""
+        # Each hold needs an event of its own, since an earlier holder may still read the old one.
         if self.lost.is_set() or (isinstance(self.lost, Loss) and self.lost.has_lease):
             self.lost = Loss()
-        waiter = self._new_waiter((yield from self._new_lease(attempt)))
+        lease = yield from self._new_lease(attempt)
+        waiter = self._new_waiter(lease)
         try:
             attempt.waiter = waiter
             self._caller.keeper.before_joining(waiter.lease, raw(self._name))
             waiter.enqueued((yield from self._enqueue(waiter, value)))
             self.has_joined = True
             if (yield from waiter.wait(attempt)):
-                if self._kind:
+                if self._kind:  # Record in the key that this process now holds the lock, and no longer waits.
                     noted = yield from self._transact(proclaim_transaction(waiter, waiter.note(self._kind, holds=True)))
                     waiter.check_lease(boot_ms(), has_key=noted.succeeded)
                 waiter.lease.report_loss_to(self.lost)
@@ -588,11 +607,8 @@ class _Candidate:
             return (yield from self._transact(waiter.enqueue_transaction(waiter.note(self._kind, holds=False))))
         enqueue_transaction = waiter.enqueue_transaction(value)
         try:
-            return (
-                yield from self._transact(
-                    with_note(enqueue_transaction, self._caller.limits, is_lock=isinstance(self, Lock))
-                )
-            )
+            noted = with_note(enqueue_transaction, self._caller.limits, is_lock=isinstance(self, Lock))
+            return (yield from self._transact(noted))
         except AccessDenied:
             if isinstance(self, Lock):
                 raise
@@ -616,6 +632,7 @@ class Lock(_Candidate, BlockManager):
         self._wait_s = checked_wait(wait_s)
         self._shown_name = printable(raw(name))
         self._blocks: OpenBlocks[Waiter] = OpenBlocks("lock", self._shown_name, _is_held)
+        """The open ``with`` blocks of this lock. Each is known by its *site*, the place in the code where it began."""
 
     @operation
     def acquire(
@@ -646,6 +663,7 @@ class Lock(_Candidate, BlockManager):
         return self._join(b"", attempt)
 
     def _abandon_block(self, site: CallSite, attempt: Attempt) -> None:
+        """Release what a ``with`` block still holds, after an exception has interrupted its beginning or its end."""
         self._blocks.forget(site)
         self._abandon(attempt)
 
@@ -677,6 +695,7 @@ class Lock(_Candidate, BlockManager):
         self._blocks.begin(site, waiter)
 
     def _end_block(self, site: CallSite | None, *, is_unwinding: bool) -> Program[None]:
+        # If no block is open, the lock was acquired by `acquire`, and this exit releases that holder.
         for waiter in self._blocks.end(site, None if self._blocks else self.holder):
             with logging_failed_release(f"lock {self._shown_name}"):
                 yield from described(self.end)(waiter, is_unwinding=is_unwinding)
@@ -701,7 +720,10 @@ class Election(_Candidate):
     def proclaim(self, value: bytes) -> Program[bool]:
         """Replace the value that the others see; return False if this program does not lead."""
         waiter = None if self.lost.is_set() else self.holder
-        return waiter is not None and (yield from self._transact(proclaim_transaction(waiter, value))).succeeded
+        if waiter is None:
+            return False
+        result = yield from self._transact(proclaim_transaction(waiter, value))
+        return result.succeeded
 
     @operation
     def resign(self) -> Program[None]:
@@ -720,7 +742,8 @@ class Election(_Candidate):
         yield None if entry is None else entry.value
         with self.changes(revision + 1) as changes:
             for change in changes:
-                before, (entry, revision) = entry, self.first(max(revision, change.entry.mod_revision))
+                before = entry
+                entry, revision = self.first(max(revision, change.entry.mod_revision))
                 if entry != before:
                     yield None if entry is None else entry.value
 
@@ -744,4 +767,5 @@ class Election(_Candidate):
             if not revision:
                 raise
             return (yield from steps(self.first)())
-        return (found.entries[0] if found.entries else None), revision or found.revision
+        entry = found.entries[0] if found.entries else None
+        return entry, revision or found.revision

@@ -1,4 +1,7 @@
-"""The membership of the cluster: lists, adds, promotes and removes nodes."""
+"""The membership of the cluster: lists, adds, promotes and removes nodes.
+
+Each request is built with the id 0. The real id is filled in when the request is sent.
+"""
 
 import logging
 import os
@@ -130,7 +133,7 @@ class MembersClient:
         is_standby = readywait.is_standby(node, statuses)
         until = began + (timeout_s or readywait.TIMEOUT_S + stop_grace_s(statuses))
         self._send(DrainRequest(0, node, True))
-        if not is_standby:
+        if not is_standby:  # A standby does not run the job, so there is no move to wait for.
             readywait.await_drain(self._statuses, began, until, node, on_note or logging.getLogger(__name__).warning)
         return self.list()
 
@@ -143,7 +146,7 @@ class MembersClient:
 
     def undrain(self, node: NodeId) -> Members:
         """Let a drained member run the job again."""
-        self._send(DrainRequest(0, node, False))
+        self._send(DrainRequest(0, node, False))  # False ends the drain.
         return self.list()
 
     def _ask(self, request: MembersRequest | MembershipChange) -> Members:
@@ -152,6 +155,7 @@ class MembersClient:
         return members
 
     def _send(self, request: MembersRequest | MembershipChange | DrainRequest) -> Reply:
+        """Send a request to the leader, and return its reply; raise `InvalidRequest` if it refuses."""
         client = self._client
         until = monotonic() + client.timeout_s
         topology = client.topology()

@@ -49,10 +49,13 @@ def _is_path_of(kind: type, path: str) -> bool:
     module, _, name = path.partition(":")
     if getattr(sys.modules.get(module), name, None) is kind:
         return True
-    home = sys.modules.get(kind.__module__)  # As a script, it has another name than on the nodes.
+    # A module that runs as the main program is called `__main__` here. So compare its import name, or else its file.
+    home = sys.modules.get(kind.__module__)
     spec = getattr(home, "__spec__", None)
     file = getattr(home, "__file__", None) or ""
-    return name == kind.__qualname__ and (spec.name == module if spec else Path(file).stem == module.rpartition(".")[2])
+    if name != kind.__qualname__:
+        return False
+    return spec.name == module if spec else Path(file).stem == module.rpartition(".")[2]
 
 
 class _MethodCall(Call[Any]):
@@ -72,6 +75,7 @@ class RemoteMethod:
         self._encode = method.encode
         self._read = method.read
         self._source = None if method.is_command else From.LEADER
+        """Which nodes may answer a query; None for a command."""
         self.__name__ = name
         self.__qualname__ = method.function.__qualname__
         self.__doc__ = method.function.__doc__
@@ -118,6 +122,7 @@ class Proxy:
 
     def __init__(self, target: Target, method_type: type[RemoteMethod]) -> None:
         methods = {name: method_type(target, name) for name in interface_of(target.kind).methods}
+        # Through `vars`, since `__setattr__` refuses every assignment.
         vars(self).update(methods, __doc__=target.kind.__doc__, __target__=target, __method_type__=method_type)
 
     def __repr__(self) -> str:

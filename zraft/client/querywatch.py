@@ -2,6 +2,8 @@
 
 A watch alternates: it asks the query, and then waits at the leader until the answer changes (`zraft.wire.query_watch`).
 It does so only while the program waits for it, in that thread or task. So there is nothing to close.
+
+A `Program` is a generator that yields each call or wait, and gets its result. So threads and tasks share this code.
 """
 
 from collections.abc import Callable, Iterator
@@ -56,12 +58,14 @@ class Following(Generic[Result]):
             return None
 
     def _until(self, predicate: Callable[[Result], object], timeout_s: float | None) -> Program[Result]:
+        """Return the first decoded answer for which `predicate` is true; raise `TimeoutError` after `timeout_s`."""
         if not callable(predicate):
             raise WrongArgument(f"until needs a function of the answer, such as bool, not {type(predicate).__name__}")
         until = inf if timeout_s is None else monotonic() + timeout_s
         answer = yield self._ask()
         while not predicate(result := self._read(answer)):
-            if (answer := (yield from self._other_than(answer, until))) is None:
+            answer = yield from self._other_than(answer, until)
+            if answer is None:
                 raise TimeoutError(f"the state machine {self._machine} had no such answer within {timeout_s:g} s")
         return result
 
@@ -76,7 +80,7 @@ class Following(Generic[Result]):
                 raise
             except (Unavailable, OutcomeUnknown):
                 self._caller.connection.check_open()
-                yield Wait(Wakeup(), BACKOFF_UPPER_S)
+                yield Wait(Wakeup(), BACKOFF_UPPER_S)  # A plain pause, since nothing rings this wakeup.
                 continue
             if found != answer:
                 return found

@@ -182,6 +182,7 @@ def expiring(ttl_ms: int, write: bytes) -> bytes:
 def _transaction(
     when: Iterable[Compare], then: Iterable[Step], otherwise: Iterable[Step], depth: int = 0
 ) -> Transaction:
+    """Validate a transaction, and convert it to the store's command. `depth` counts the transactions around it."""
     if depth > commands.OPERATIONS_MAX:
         raise TooManyOperations(
             f"a transaction has at most {commands.OPERATIONS_MAX} operations in a branch, nested ones included"
@@ -194,6 +195,7 @@ def _transaction(
 
 
 def _condition(each: Compare) -> Condition:
+    """Validate a `Compare`, and convert it to the store's form."""
     if not isinstance(each, Compare):
         raise InvalidRequest(f"when= needs a list of Compare, not of {type(each).__name__}")
     if each.field not in FIELDS or each.relation not in RELATIONS:
@@ -212,10 +214,13 @@ def span(key: str | bytes, end: str | bytes | None, *, prefix: bool) -> tuple[by
     """Return the first key of a range and its end, which is None for the key alone. The empty prefix is all keys."""
     if end is None and not prefix:
         return raw(key), None
-    return raw(key) or b"\0", end_of_prefix(raw(key)) if end is None else raw(end)
+    start = raw(key) or b"\0"  # No key is empty, so this is the lowest one.
+    range_end = end_of_prefix(raw(key)) if end is None else raw(end)
+    return start, range_end
 
 
 def _operation(step: Step, depth: int) -> Operation:
+    """Validate one step of a branch, and convert it to the store's form."""
     if isinstance(step, Range):
         return checked(step)
     if isinstance(step, Nested):

@@ -12,6 +12,9 @@ progress of their `_Group`.
 
 `WatchQueries` has the logic, and uses no thread, socket or clock. `watching.watcher` drives it with threads, and the
 simulator in virtual time. Both pass the changes on to a `Watch`, in which only a reader waits.
+
+A query is a *long poll*: the node answers when it has changes, or when a newer query *replaces* it. The answer is
+called `News`. If one revision has too many changes for an answer, it comes in several *parts*.
 """
 
 import threading
@@ -96,12 +99,13 @@ class Backlog:
 
     def add(self, changes: list[Change], *, may_pause: bool = True) -> None:
         """Count changes that have arrived."""
+        # One statement, so that a signal handler never finds only one of the two updated.
         self._count, self._bytes = self._count + len(changes), self._bytes + sum(map(_size, changes))
         self.is_full = self.is_full or (may_pause and self._fullness() > 1)
 
     def remove(self, count: int, size: int) -> bool:
         """Count changes of this size as read; return whether that ends a pause."""
-        self._count, self._bytes = self._count - count, self._bytes - size
+        self._count, self._bytes = self._count - count, self._bytes - size  # One statement, as in `add`.
         resumes = self.is_full and 2 * self._fullness() <= 1
         self.is_full = self.is_full and not resumes
         return resumes
@@ -136,7 +140,7 @@ class Watch:
         backlog: Backlog | None = None,
     ) -> None:
         self._watcher = watcher
-        self._caller = caller
+        self._caller = caller  # Only referenced, so that the client is not garbage-collected while the watch lives.
         self._process = this_process()
         self.start = start
         self.end = end
@@ -144,9 +148,11 @@ class Watch:
         self._shows = {False: puts, True: deletes}
         """By `Change.removed`: whether such changes are wanted."""
         self._next = first
+        """The first revision that this watch lacks, as far as its own changes show. Its `_group` may be further."""
         self._group: _Group | None = None
         self.on_change: Callable[[], None] | None = None
         self._waiting: deque[Change] = deque()
+        """The changes that have arrived, and that the reader has not taken yet."""
         self._backlog = backlog or Backlog()
         self._changed = self._backlog.changed
         self._failure: Exception | None = None
@@ -283,7 +289,7 @@ class Watch:
 
     def begin_with(self, entries: list[KeyValue]) -> None:
         """Queue existing entries ahead of all changes, as if they had just been written."""
-        first = [Change(entry, False, None) for entry in entries if self._shows[False]]
+        first = [Change(entry, False, None) for entry in entries if self._shows[False]]  # They count as puts.
         with self._changed:
             self._waiting.extendleft(reversed(first))
             self._backlog.add(first, may_pause=False)
@@ -358,6 +364,7 @@ class _Group:
         self.ranges = msgspec.Raw(_encode(widened(merged((watch.start, watch.end) for watch in watches))))
         self.previous = any(watch.previous for watch in watches)
         self._index = RangeIndex[int]()
+        """Finds the watches that a key may concern, each as its position in `_members`."""
         for number, watch in enumerate(watches):
             self._index.add(stem_of(watch.start, watch.end), number)
 
@@ -372,7 +379,9 @@ class _Group:
         """Yield each watch whose range may contain some of the changes, together with those changes."""
         for places, numbers in self._index.groups([change.entry.key for change in changes]):
             found = [changes[at] for at in places]
-            yield from ((watch, found) for number in numbers if (watch := self._members[number]()) is not None)
+            for number in numbers:
+                if (watch := self._members[number]()) is not None:
+                    yield watch, found
 
 
 class WatchQueries:
@@ -424,7 +433,8 @@ class WatchQueries:
     @property
     def awaits_replaced(self) -> bool:
         """Whether an older query, which a newer one has replaced, is not answered yet."""
-        return len(self._asked) > self.is_waiting
+        newest_count = 1 if self.is_waiting else 0
+        return len(self._asked) > newest_count
 
     def must_regroup(self, count: int) -> bool:
         """Return whether the query's set of watches must be rebuilt before `ask`, given `count` open watches."""
@@ -449,7 +459,9 @@ class WatchQueries:
         """Return the request for the next changes, which replaces the one that waits; None if no watch wants any."""
         assert self.may_be_replaced, "a revision has arrived only in part"
         group = self._group
-        return self._request((group.next, group.ranges, group.previous), group) if len(group) else None
+        if len(group):
+            return self._request((group.next, group.ranges, group.previous), group)
+        return None
 
     def received(self, reply: Reply) -> Queries | None:
         """Pass on the changes of a reply; if they are only a part of a revision, return the request for the rest.
@@ -466,13 +478,15 @@ class WatchQueries:
         news = _read_news(reply)
         if group is None:
             return None
-        self._asked = {number: each for number, each in self._asked.items() if number > reply.id}  # Others are lost.
+        # A node answers in order, so older queries will get no answer any more.
+        self._asked = {number: each for number, each in self._asked.items() if number > reply.id}
         if reply.id != self.number:
             # The answer to a replaced query still advances its watches. Without that, a compaction would end them.
             if not news.part:
                 self._pass_on(news, group)
             return None
-        if news.part or (self._parts and not news.changes and not news.compacted):  # A busy node may have no news.
+        # Ask for the rest of a revision that comes in parts, also if a busy node has sent nothing this time.
+        if news.part or (self._parts and not news.changes and not news.compacted):
             self._parts += news.part
             return self._request((news.next, group.ranges, group.previous, len(self._parts)), group)
         parts = self._parts
@@ -483,7 +497,8 @@ class WatchQueries:
     def _denied(self, reply: Reply, group: _Group | None) -> None:
         """End the watches that the client's key does not allow. Those under its prefix go on."""
         prefix = reply.result if isinstance(reply.result, bytes) else None
-        for watch in group.watches() if group is not None else ():
+        watches = group.watches() if group is not None else ()
+        for watch in watches:
             if prefix is None or not commands.lies_under(prefix, watch.start, watch.end):
                 self._driver.remove(watch)
                 watch.end_with(denial(reply))
@@ -514,7 +529,7 @@ class WatchQueries:
                 self.is_outdated = True
         group.next = max(group.next, news.next)
         self._passed_on += len(news.changes)
-        if group is not self._group:
+        if group is not self._group:  # The watches were regrouped since this query, so tell each how far it has come.
             for watch in group.watches():
                 watch.add([], news.next)
             self._group.next = min((watch.next for watch in self._group.watches()), default=self._group.next)
@@ -537,6 +552,7 @@ def _read_news(reply: Reply) -> News:
     if reply.outcome != Outcome.DONE:
         raise Unavailable(reply.message)
     try:
+        # The reply has one answer, whose first byte only gives the kind of answer.
         news: News = commands.decode_news(reply.result[0][1:])
     except (msgspec.MsgspecError, TypeError, IndexError) as error:
         raise ProtocolError(f"not an answer to a watch: {error}") from error

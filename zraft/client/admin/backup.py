@@ -57,6 +57,7 @@ def fetch_state(
     patience_s = config.election.timeout_upper_ms / 1_000
     for attempt in range(ATTEMPTS_MAX):
         client = LeaderClient(topology, patience_s)
+        # The random number identifies this backup at the node. The zeros are the request's id and the offset.
         first = BackupRequest(0, secrets.randbits(63), 0, From.LEADER if node is None else From.ANY, is_stale)
         try:
             return write(_pieces(client, first, timeout_s))
@@ -72,7 +73,7 @@ def _pieces(client: LeaderClient, first: BackupRequest, timeout_s: float) -> Ite
     """Yield the pieces of one backup; check them against the checksum before the last one."""
     digest = hashlib.sha256()
     piece = _fetch_piece(client, first, 0, timeout_s)
-    client.stay()
+    client.stay()  # Only the node that has sent the first piece has the others.
     while True:
         digest.update(piece.data)
         if piece.sha256 is not None:
@@ -86,13 +87,15 @@ def _pieces(client: LeaderClient, first: BackupRequest, timeout_s: float) -> Ite
 
 def _fetch_piece(client: LeaderClient, first: BackupRequest, offset: int, timeout_s: float) -> BackupPiece:
     """Fetch the piece at `offset`. Each progress report of the node extends the wait, up to an overall limit."""
-    began, limit_s = monotonic(), max(PIECE_S_MAX, timeout_s)
-    heard_at: float | None = None
+    began = monotonic()
+    limit_s = max(PIECE_S_MAX, timeout_s)
+    heard_at: float | None = None  # When the node last reported progress.
 
     def make_request(id: int) -> BackupRequest:
         return msgspec.structs.replace(first, id=id, offset=offset)
 
     def on_progress() -> float:
+        """Return the new deadline. After the overall limit that is the present time, which ends the wait."""
         nonlocal heard_at
         heard_at = monotonic()
         return heard_at + timeout_s if heard_at < began + limit_s else heard_at
@@ -105,7 +108,7 @@ def _fetch_piece(client: LeaderClient, first: BackupRequest, offset: int, timeou
                 f"the node has not made the next piece of the backup within {limit_s:g} s; "
                 "check that the snapshot of each state machine ends, or try a node with less load (--node)"
             ) from error
-        if offset or heard_at is not None:
+        if offset or heard_at is not None:  # A node had begun this backup, so another attempt may work.
             raise BackupLost(str(error)) from error
         raise
     if reply.outcome != Outcome.DONE:

@@ -50,7 +50,8 @@ def show_token(client: "Client", name: str, token: int) -> None:
         if highest == token:
             return
         try:
-            if client.kv.compare_and_set(key, None if entry is None else entry.mod_revision, b"%d" % token) is not None:
+            expected = None if entry is None else entry.mod_revision
+            if client.kv.compare_and_set(key, expected, b"%d" % token) is not None:
                 return
         except (OutcomeUnknown, SessionExpired):
             continue  # Read the key again to see whether it was changed.

@@ -62,19 +62,21 @@ def create_key_file(
     pair = new_pair()
     wanted = Create(name, pair.public, role, prefix)
     check(wanted)
+    # The configuration in the file that exists at `path`, and the keys that this file holds.
     earlier, held = _earlier_file(path, keep=keep) or (None, None)
     with Client(config, timeout_s=timeout_s) as client:
         known = {key.public: key for key in client.keys.list()}
+        # The cluster's record of the file's key; None if there is no file, or the cluster does not know its key.
         key = None if held is None else known.get(held.own.public)
         if replace and key is not None and key.name == name and not _is_same(key, wanted):
-            key = None
-        if earlier is not None and held is not None and key is not None:
+            key = None  # It has another role or prefix, so it is replaced below.
+        if earlier is not None and held is not None and key is not None:  # Keep the file's key.
             _check_same(key, wanted, path)
             text = _text(config, client, wanted, held.own, keyring)
             if _is_outdated(earlier, load(path, text=text, env={})):
                 write_private(path, text)
             return key, False
-        if held is not None and not {*held.servers} & {*keyring.servers}:
+        if held is not None and not {*held.servers} & {*keyring.servers}:  # The file is for another cluster.
             raise _foreign(path)
         text = _text(config, client, wanted, pair, keyring)
         if replace and any(each.name == name for each in known.values()):
@@ -123,7 +125,7 @@ def _is_outdated(earlier: Config, present: Config) -> bool:
 
 
 def _earlier_file(path: Path, *, keep: bool) -> tuple[Config, Keyring] | None:
-    """Load an existing key file, or return None; raise `ConfigError` if the file must not be overwritten."""
+    """Return the configuration and keys of an existing key file, or None; `ConfigError` if it must not be replaced."""
     if not os.path.lexists(private_file(path)):
         return None
     if not keep:
@@ -156,7 +158,8 @@ def _check_same(key: Key, wanted: Create, path: Path) -> None:
 
 def described(key: Key | Create) -> str:
     """Return name, role and prefix of a key on one line."""
-    return f"{key.name} (role {key.role}{f', prefix {printable(key.prefix)}' if key.prefix else ''})"
+    prefix = f", prefix {printable(key.prefix)}" if key.prefix else ""
+    return f"{key.name} (role {key.role}{prefix})"
 
 
 def _register(client: Client, wanted: Create, path: Path, text: str, *, replaces: bool) -> Key:
@@ -172,7 +175,10 @@ def _register(client: Client, wanted: Create, path: Path, text: str, *, replaces
             f"{path} is written, but the cluster has not confirmed its key in time; repeat the command with --keep"
         ) from error
     except (ConfigError, InvalidRequest, Unavailable, AccessDenied):
-        private_file(path).unlink() if earlier is None else write_private(path, earlier)
+        if earlier is None:
+            private_file(path).unlink()
+        else:
+            write_private(path, earlier)
         raise
 
 
@@ -209,10 +215,9 @@ def _address_lines(config: Config, client: Client) -> list[str]:
 def _text(config: Config, client: Client, key: Create, pair: KeyPair, keyring: Keyring) -> str:
     """Return the content of a key file: a YAML configuration with the key, and all that a client needs to connect."""
     limits = config.limits
+    heading = f"# The key {described(key)} of a zraft cluster. Keep this file secret."
     lines = [
-        f"# The key {described(key)} of a zraft cluster. Keep this file secret.".encode(
-            "ascii", "backslashreplace"
-        ).decode(),
+        heading.encode("ascii", "backslashreplace").decode(),
         *_section("cluster", name=config.cluster.name, id=f"{client.topology().cluster_id:016x}"),
         *_section("security", key=pair.secret, cluster_keys=" ".join(keyring.servers)),
         *_address_lines(config, client),

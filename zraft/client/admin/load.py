@@ -47,6 +47,7 @@ class Speed(NamedTuple):
 def parse(text: str) -> Load:
     """Parse a workload of the form ``OPERATION:IN_FLIGHT[:TOTAL]``; raise `ConfigError` if it is invalid."""
     operation, *numbers = text.split(":")
+    # The requests in flight, and perhaps the total. Whatever is not a number becomes 0, which is refused below.
     counts = [int(number) if number.isascii() and number.isdecimal() else 0 for number in numbers]
     if operation not in OPERATIONS or len(counts) not in (1, 2) or 0 in counts or counts[0] > IN_FLIGHT_MAX:
         raise ConfigError(
@@ -102,6 +103,7 @@ class _Run:
         self._until = time.perf_counter() + (seconds if load.total is None else inf)
         self._total = inf if load.total is None else load.total
         self._number = 0
+        """How many requests have been sent."""
         self._in_flight = load.in_flight
         self._took_s: list[float] = []
         self._failure: BaseException | None = None
@@ -116,9 +118,12 @@ class _Run:
             raise self._failure
         took = sorted(self._took_s)
         elapsed = time.perf_counter() - began
-        return Speed(len(took) / elapsed, took[len(took) // 2] * 1e3, took[len(took) * 99 // 100] * 1e3)
+        median_s = took[len(took) // 2]
+        slow_s = took[len(took) * 99 // 100]
+        return Speed(len(took) / elapsed, median_s * 1e3, slow_s * 1e3)
 
     def _ask(self) -> None:
+        """Send the next request."""
         self._number += 1
         key = _key(self._number % KEYS)
         began = time.perf_counter()
@@ -128,6 +133,7 @@ class _Run:
         future.add_done_callback(lambda future: self._answered(future, began))
 
     def _answered(self, future: "Future[int] | Future[bytes | None]", began: float) -> None:
+        """Record the latency of a request, and send the next one in its place unless the run is over."""
         now = time.perf_counter()
         self._took_s.append(now - began)
         self._failure = self._failure or future.exception()

@@ -111,6 +111,8 @@ def read_token(text: str, source: str) -> Token:
 
 
 def _decode(letters: str) -> Token:
+    # Restore the padding that `Token.word` has removed.
+    """Decode the base32 part of a token; raise ValueError or an error of msgspec if it is damaged."""
     data = base64.b32decode(letters.upper() + "=" * (-len(letters) % 8))
     body = data[:-_CRC_BYTES]
     crc = data[-_CRC_BYTES:]
@@ -158,6 +160,7 @@ def _why_refused(token: Token) -> str:
 
 
 def _why_unanswered(token: Token, reasons: Mapping[NodeId, Reason], timeout_s: float) -> str:
+    """Return the error message if no leader has answered. `reasons` says why each node has not served the request."""
     places = {node: f"{node} at {at}" for node, at in token.nodes.items()}
     said = ", ".join(f"{places.get(node, node)}: {reason}" for node, reason in reasons.items())
     fix = f"check zraft status there and the firewall, then repeat this command; if these nodes are gone, {_NEW_ONE}"

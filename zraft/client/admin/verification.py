@@ -33,19 +33,21 @@ def verify(config: Config, timeout_s: float) -> Verification:
     until = monotonic() + timeout_s
     leader = find_leader(config, min(timeout_s, ELECTION_S))
     config, answers = ask_all(config)
+    # In a split brain, two groups of nodes each serve as the cluster. These are the *sides*.
     if sides := split_brain(answers):
-        splitbrain.forget()
+        splitbrain.forget()  # Drop the warning that `ask_all` has noted, since this error says the same.
         raise StorageError(f"{splitbrain.warning(sides)} See zraft status")
     if leader is None:
         raise Unavailable("cannot compare: there is no leader; is a majority of the nodes up? zraft status")
-    known = main_side(answers.values())
-    older = [status.node for status in known if status.differences is None]
+    known = main_side(answers.values())  # The statuses of the nodes that answer, if they belong to the main side.
+    older = [status.node for status in known if status.differences is None]  # Their version cannot compare.
     if leader.node in older:
         raise Unavailable(f"cannot compare: the leader {leader.node} runs a version of zraft before 0.4; upgrade it")
     after = max((status.commit_index for status in known), default=0)
 
     def request(id: int) -> VerifyRequest:
-        return VerifyRequest(id, after, max(0, int((until - monotonic()) * _LEADER_SHARE * 1_000)))
+        within_ms = max(0, int((until - monotonic()) * _LEADER_SHARE * 1_000))
+        return VerifyRequest(id, after, within_ms)
 
     able = {node.id: node.client for node in config.nodes if node.id not in older}
     topology = msgspec.structs.replace(Topology.of(config), endpoints=able)

@@ -26,6 +26,7 @@ def checked(machine: object, payload: object, read: object, what: str) -> tuple[
 
 def machine_name(machine: object) -> str:
     """Validate the name of a state machine, and return it as a plain str."""
+    # A member of an enum stands for its value. The first test is only a shortcut for the usual case.
     name = machine if type(machine) is str or not isinstance(machine, Enum) else machine.value
     if not isinstance(name, str):
         raise WrongArgument(f"the name of a state machine must be a str, not {type(name).__name__}")
@@ -33,7 +34,7 @@ def machine_name(machine: object) -> str:
         raise WrongArgument(
             f"{name[:NAME_MAX]!a} is no name of a state machine: that has at most {NAME_MAX} ASCII characters"
         )
-    return str.__str__(name)
+    return str.__str__(name)  # A plain str, also for a subclass that overrides `__str__`.
 
 
 def checked_source(source: Any) -> From:

@@ -83,7 +83,10 @@ async def wait_at_most(awaited: "asyncio.Future[Any]", seconds: float) -> None:
     """
     is_frozen = type(time.monotonic) is not BuiltinFunctionType  # A test has patched the clock.
     try:
-        await (_wait_by_thread(awaited, seconds) if is_frozen else asyncio.wait([awaited], timeout=seconds))
+        if is_frozen:
+            await _wait_by_thread(awaited, seconds)
+        else:
+            await asyncio.wait([awaited], timeout=seconds)
     finally:
         awaited.cancel()
 
@@ -116,6 +119,7 @@ async def perform(caller: Caller, work: Work[Result] | Wait) -> Any:
         return await _submitted(caller, work)
     if isinstance(work, Wait):
         return await _wait(work)
+    # Drive the generator. `resume` passes it the `outcome` of its last step: by `send` a result, by `throw` an error.
     resume: Any = work.send
     outcome: Any = None
     while True:
@@ -140,7 +144,7 @@ def awaited(
     blocking: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
     """Turn an `operation` into a coroutine method, for a class that keeps the blocking object in `_part`."""
-    build = vars(blocking)["build"]
+    build = vars(blocking)["build"]  # The undecorated method, which returns the work.
 
     @functools.wraps(blocking)
     async def method(self: Any, /, *arguments: Any, **options: Any) -> Any:

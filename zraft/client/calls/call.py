@@ -47,6 +47,9 @@ class Call(QuickFuture[Result]):
 
     `read` decodes the bytes that the state machine returns; for a query it may return `NextQuery`. `source` says which
     nodes may answer a query, and is None for a command.
+
+    A call waits in a queue, is marked by `start` when it enters a batch, and gets the node's answer in `settle`. If
+    that is only one page, or the node has deferred the call, it goes back into the queue.
     """
 
     deadline = inf
@@ -129,14 +132,17 @@ class Call(QuickFuture[Result]):
             return True
         if kind == _DONE:
             if type(value) is NextQuery:
-                self.payload, self._instead = value.payload, value.instead
+                self.payload = value.payload
+                self._instead = value.instead
                 self._has_page = True
                 return False
             self._finish(value, None)
         elif kind == Answer.DEFERRED:
             return False
+        # The node has refused the call, and `value` is its reason. The query of a page may have a fallback.
         elif self._instead is not None and (other := self._instead(value)) is not None:
-            self.payload, self._instead = other.payload, other.instead
+            self.payload = other.payload
+            self._instead = other.instead
             return False
         else:
             self.set_exception(_refusal_error(kind, value, node))
@@ -167,6 +173,6 @@ def _refusal_error(code: int, reason: str, node: NodeId | None) -> ZraftError:
             f"this needs zraft 0.2 or later on all nodes: see zraft status {node}"
         )
     if code == Answer.COMPACTED:
-        oldest = reason.rpartition(" ")[2]
+        oldest = reason.rpartition(" ")[2]  # The text ends with the oldest revision that the store still has.
         return Compacted(reason, int(oldest) if oldest.isdecimal() else 0)
     return REFUSALS.get(code, InvalidRequest)(reason)

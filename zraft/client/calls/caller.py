@@ -148,6 +148,7 @@ class Caller:
 
     def submit(self, call: Call[Result]) -> Future[Result]:
         """Send a call, and return its future at once."""
+        # This is `self.connection.submit(call)`, with two function calls less in the usual case.
         return (self._by_process.get(this_process()) or self._own()).connection.submit(call)
 
     def wait(self, future: Future[Result]) -> Result:
@@ -159,6 +160,8 @@ class Caller:
         connection = self.connection
         if isinstance(work, Call):
             return connection.perform(work)
+        # Drive the generator. `resume` passes it the `outcome` of its last step: by `send` a result, by `throw` an
+        # error.
         resume: Any = work.send
         outcome: Any = None
         with closing(work):  # Ctrl-C may come between two steps.
@@ -179,7 +182,8 @@ class Caller:
         if sys.is_finalizing():  # Python has stopped the threads that would do this.
             return
         own = self._by_process.get(this_process())
-        for close in () if own is None else own.closing_first.copy():
+        callbacks = () if own is None else own.closing_first.copy()
+        for close in callbacks:
             close()
         was_open = self._is_open
         self._is_open = False

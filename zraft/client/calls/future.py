@@ -125,6 +125,7 @@ class QuickFuture(Future[Result]):
         self._finish(None, exception)
 
     def _finish(self, result: Any, exception: BaseException | None) -> None:
+        """Store the outcome, wake the threads that wait, and run the callbacks."""
         if self._state in _DONE or self._once.setdefault(_FATE, RUNNING) != RUNNING:
             raise InvalidStateError(f"{self._state}: {self!r}")
         self._result = result
@@ -142,6 +143,7 @@ class QuickFuture(Future[Result]):
             self._call_back()
 
     def _finish_later(self, condition: Condition) -> None:
+        """Do the rest of `_finish` in a thread of its own, which can wait for the condition without a limit."""
         condition.acquire()
         self._tell_waiters(condition)
         self._call_back()
@@ -151,7 +153,8 @@ class QuickFuture(Future[Result]):
         try:
             self._state = FINISHED
             for waiter in self._waiters:
-                (waiter.add_result if self._exception is None else waiter.add_exception)(self)
+                tell = waiter.add_result if self._exception is None else waiter.add_exception
+                tell(self)
             held.notify_all()
         finally:
             held.release()
@@ -174,6 +177,7 @@ class Wakeup(QuickFuture[None]):
 
     def ring(self) -> None:
         """Wake the sleeping thread or task. Thread-safe and idempotent."""
+        # Only the first caller finds its own object stored, so the result is set once.
         if self._once.setdefault("rung", own := object()) is own:
             with suppress(InvalidStateError):  # The task that slept was cancelled.
                 self.set_result(None)

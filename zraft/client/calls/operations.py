@@ -42,7 +42,7 @@ def operation(
     # The blocking method returns `X` where `build` returns `Call[X]` or `Program[X]`, and its signature says so.
     declared = inspect.signature(build)
     shown = declared.replace(return_annotation=get_args(declared.return_annotation)[-1])
-    vars(blocking).update(build=build, __signature__=shown)
+    vars(blocking).update(build=build, __signature__=shown)  # The other forms of the method are made from `build`.
     return blocking
 
 
@@ -73,7 +73,9 @@ def steps(method: Callable[Parameters, Result]) -> Callable[Parameters, Program[
 
     def program(*arguments: Any, **options: Any) -> "Program[Any]":  # Quoted, since evaluating it each time is slow.
         work = described(method)(*arguments, **options)
-        return (yield work) if isinstance(work, Call) else (yield from work)
+        if isinstance(work, Call):
+            return (yield work)
+        return (yield from work)
 
     return program
 

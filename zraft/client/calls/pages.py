@@ -47,6 +47,7 @@ class Pages:
         """Process the answer to the query `next`; return the page's entries that belong to the result."""
         query = self._query
         page = self._as_of_first(page)
+        # A result in another order does not fit on one page. So start again, and read all entries in the order of keys.
         if query.order != Field.KEY and page.more and not 0 < query.limit <= len(page.entries):
             changes = {"order": Field.KEY, "descending": False, "limit": 0, "keys_only": False}
             self.next = self._query = msgspec.structs.replace(
@@ -60,10 +61,15 @@ class Pages:
             self._more = bool(page.entries)
             is_last = self._more or page.next is None
         else:
-            entries, self._more, self._following = page.entries, page.more, page.next
+            entries = page.entries
+            self._more = page.more
+            self._following = page.next
             self._count += len(entries)
+            # With bounds on revisions, the remaining keys may all be filtered out. Only another page shows whether
+            # there are more.
             has_bounds = query.changed != (0, 0) or query.created != (0, 0)
-            is_last = page.next is None or (0 < query.limit <= self._count and not has_bounds)
+            has_reached_limit = 0 < query.limit <= self._count  # A limit of 0 is no limit.
+            is_last = page.next is None or (has_reached_limit and not has_bounds)
         self.next = None if is_last else self._from(page.next, query.revision or first.revision)
         return entries
 
@@ -74,6 +80,7 @@ class Pages:
             self._expired_ms = self._expired_ms or page.expired_ms
         if not self._expired_ms:
             return page
+        # A key without a TTL has the deadline 0.
         live = [each for each in page.entries if not 0 < each.deadline_ms <= self._expired_ms]
         return msgspec.structs.replace(page, entries=live, count=self._total)
 
@@ -92,7 +99,8 @@ class Pages:
             following = self._following if self._more else None
             return msgspec.structs.replace(self._first, entries=entries, more=self._more, next=following)
         query = self._wanted
-        shown = sorted(entries, key=commands.SORT_KEYS[query.order], reverse=query.descending)[: query.limit or None]
+        ordered = sorted(entries, key=commands.SORT_KEYS[query.order], reverse=query.descending)
+        shown = ordered[: query.limit or None]
         if query.keys_only:
             shown = [msgspec.structs.replace(entry, value=b"") for entry in shown]
         return msgspec.structs.replace(self._first, entries=shown, more=len(shown) < len(entries), next=None)

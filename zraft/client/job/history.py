@@ -1,14 +1,17 @@
 """The runs of the job, and why each has ended, from the recorded events.
 
 A node records when its leader hook starts and ends. If the node itself ended the run, the reason is that for which its
-leadership ended. If the events of a node are missing, the others still know when it led. That period then stands for
-its run, without the times in which the job was stopped.
+leadership ended. If the events of a node are missing, the others still know when it led. That *period* then stands for
+its run, without the times in which the job was stopped. `job_runs` lists the steps.
+
+A *planned stop* tells the job to finish within its stop grace, as for a drain. A *cleanup* is a run of the follower
+hook or the stop hook after the job. A `Decoded` is a pair of an event and its decoded *body*.
 
 The private functions share these parameters:
 
-* `script` is the recorded run of the leader hook.
+* `script` is the recorded run of the leader hook, and `following` the run after it.
 * `led` is the leadership in whose term that run began, with the reason for its end; None if it is unknown.
-* `aftermath` has the node's events after the start of the run; see `_aftermath`.
+* `aftermath` has the node's events from the start of the run to its cleanup.
 * `is_repeated` says that the next run began in the same term, and so on the same node.
 """
 
@@ -190,6 +193,7 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False, stop: StopView |
     `has_job` says that there is a job even if no event shows a run, as when its first host has just been lost.
     `stop` is the stop in effect now, if any. Only the leader records a stop, so its event may be missing.
     """
+    # First, each recorded run of the leader hook becomes a run of the job, with the reason for its end.
     known = list(decoded(events))
     periods = {each.period.term: each for each in judged_periods([], known)}
     of_job = [event for event, body in known if _is_of_job(body)]
@@ -199,14 +203,19 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False, stop: StopView |
         _run(script, following, periods.get(script.term), aftermath[script.term, script.seq])
         for script, following in zip_longest(scripts, scripts[1:])
     ]
+    # Then add details: the reason that an operator gave for a stop, and whether a planned stop went wrong.
     changes = [(event, body) for event, body in known if isinstance(body, JobEvent)]
     reasons = {event.term: body.reason or "" for event, body in changes if body.what == JobChange.STOPPED}
-    runs = [run._replace(detail=reasons.get(run.term, "")) if run.ending is Ending.STOPPED else run for run in runs]
+    for at, run in enumerate(runs):
+        if run.ending is Ending.STOPPED:
+            runs[at] = run._replace(detail=reasons.get(run.term, ""))
     runs = [_with_end_remark(run, script) for run, script in zip(runs, scripts, strict=True)]
+    # Last, estimate the runs of leaders whose own events are missing.
     if runs or has_job:
         stops = list(_stops(known, stop))
         unheard = [each for each in _unheard(periods.values(), known, runs) if not _is_interim(each)]
-        runs += [part for each in unheard for part in _outside(_unrecorded(each), stops)]
+        for led in unheard:
+            runs += _outside(_unrecorded(led), stops)
     runs.sort(key=lambda run: run.term)  # Terms are in order even if the clocks of the hosts differ.
     runs = _with_power_offs(runs, known)
     return [_with_gap(run, following) for run, following in zip_longest(runs, runs[1:])]
@@ -249,7 +258,7 @@ def _is_cleanup(body: object) -> bool:
 def _aftermath(events: Iterable[Decoded]) -> dict[tuple[Term, int], list[Decoded]]:
     """Return, by term and number of each run, its node's events up to the cleanup, the next run or a new process."""
     found: dict[tuple[Term, int], list[Decoded]] = defaultdict(list)
-    current: dict[tuple[NodeId, str], list[Decoded]] = {}
+    current: dict[tuple[NodeId, str], list[Decoded]] = {}  # For each process of a node: the list in `found` that grows.
     for each in events:
         event, body = each
         process = (event.node, event.boot_id)
@@ -257,7 +266,7 @@ def _aftermath(events: Iterable[Decoded]) -> dict[tuple[Term, int], list[Decoded
             case HookEvent(state=HookState.STARTED) if _is_of_job(body):
                 current[process] = found[body.term, body.seq]
             case HookEvent() if _is_cleanup(body):
-                current.pop(process, []).append(each)
+                current.pop(process, []).append(each)  # The cleanup is the last event of the list.
             case _ if process in current:
                 current[process].append(each)
     return found
@@ -284,8 +293,11 @@ def _run(  # noqa: PLR0911 - a return for each kind of end
         return _after_finish(run, script.planned_stop, led, is_repeated=is_repeated)
     if end.result is Result.SUCCEEDED:
         return _after_success(run, led, aftermath, is_repeated=is_repeated)
+    # What remains is a run that the node has ended. A deadline ends it if the script lease could not be renewed.
     default = Ending.CUT_OFF if end.reason == ExitReason.DEADLINE else Ending.UNKNOWN
-    return run._replace(ending=Ending.RESTART) if is_repeated else _given_up(run, led, aftermath, default)
+    if is_repeated:
+        return run._replace(ending=Ending.RESTART)
+    return _given_up(run, led, aftermath, default)
 
 
 def _after_finish(run: JobRun, plan: str, led: JudgedPeriod | None, *, is_repeated: bool) -> JobRun:
@@ -297,13 +309,14 @@ def _after_finish(run: JobRun, plan: str, led: JudgedPeriod | None, *, is_repeat
 
 def _ended_by(run: JobRun, ending: Ending, led: JudgedPeriod | None) -> JobRun:
     """Set the ending of a run, with the leadership's details if that has ended for the same reason."""
-    return run._replace(ending=ending, detail=_detail(led) if led is not None and led.ending is ending else "")
+    detail = _detail(led) if led is not None and led.ending is ending else ""
+    return run._replace(ending=ending, detail=detail)
 
 
 def _with_end_remark(run: JobRun, script: HookRun) -> JobRun:
     """Add to a run whether its planned stop was cut short, or its stop grace has expired."""
     remark = end_remark(cut_short=script.cut_short, grace_expired=script.grace_expired)
-    detail = "; ".join(filter(None, (run.detail, remark)))
+    detail = "; ".join(part for part in (run.detail, remark) if part)
     return run._replace(detail=detail, cut_short=script.cut_short, grace_expired=script.grace_expired)
 
 
@@ -317,23 +330,28 @@ def _without_end(run: JobRun, led: JudgedPeriod | None) -> JobRun:
 def _after_success(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Decoded], *, is_repeated: bool) -> JobRun:
     """Judge a leader hook that has exited with 0. Nodes up to 0.16 do not record whether it was a service."""
     reports = (body for _, body in aftermath if isinstance(body, HookEvent))
+    # True or False if the job was a service that ran in the foreground; None if it was not, or the node is older.
     restarts = next((each.starts_again for each in reports if each.starts_again is not None), None)
     if restarts or (restarts is None and is_repeated):
         return run._replace(ending=Ending.RECYCLED)
     if restarts is False or (led is not None and led.ending is Ending.CRASH):
         return run._replace(ending=Ending.CRASH, detail="exit code 0")
+    # The hook has started a service and exited. So the run lasts until the cleanup, or else as long as the leadership.
     run = run._replace(ended_ms=None, has_succeeded=True)
     if aftermath and _is_cleanup(aftermath[-1].body):
         run = run._replace(ended_ms=aftermath[-1].happened_ms)
     elif led is not None:
         run = run._replace(ended_ms=led.period.to_ms, is_end_estimated=led.ending in _ABRUPT)
-    return run if run.ended_ms is None else _given_up(run, led, aftermath, Ending.UNKNOWN)
+    if run.ended_ms is None:
+        return run
+    return _given_up(run, led, aftermath, Ending.UNKNOWN)
 
 
 def _given_up(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Decoded], default: Ending) -> JobRun:
     """Say why the node has ended a run that had not failed by itself."""
     reports = (body for _, body in aftermath if isinstance(body, HookEvent | TransferEvent))
     check = next((each for each in reports if each.check_failure), None)
+    # If the leadership outlasted the run, its end cannot explain that of the run, but a failed health check can.
     has_led_on = led is None or (led.period.to_ms or inf) > (run.ended_ms or 0) + SLACK_MS
     if check is not None and (has_led_on or (led is not None and led.ending is Ending.CHECK_FAILED)):
         return run._replace(ending=Ending.CHECK_FAILED, detail=check.check_failure, output=check.check_output or "")
@@ -343,6 +361,7 @@ def _given_up(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Decoded
 
 
 def _detail(led: JudgedPeriod) -> str:
+    """Return what the reason for a leadership's end adds to the `Ending`, such as an exit code; empty if nothing."""
     if led.ending is Ending.CRASH:
         return failure_in(led.period.why)
     return led.period.why if led.ending in (Ending.UNFIT, Ending.FAILBACK) else ""
@@ -353,6 +372,7 @@ def _unheard(periods: Iterable[JudgedPeriod], events: Iterable[Decoded], runs: S
 
     In the second case, periods before the first of `runs` are left out, since there may have been no job yet.
     """
+    # The terms from which each node has events of its own. A `ProcessEvent` comes from the supervisor.
     heard = {(event.node, event.term) for event, body in events if not isinstance(body, ProcessEvent)}
     heard.update((run.node, run.term) for run in runs)
     nodes = {node for node, _ in heard}
@@ -375,7 +395,11 @@ def _unrecorded(led: JudgedPeriod) -> JobRun:
 
 
 def _stops(events: Iterable[Decoded], standing: StopView | None) -> Iterator[_Stop]:
-    """Yield the stops that are known from beginning to end, oldest first. Up to 0.17, a start names no stop."""
+    """Yield the stops that are known from beginning to end, oldest first. Up to 0.17, a start names no stop.
+
+    `standing` is the stop that is in effect now. A newer node names the beginning of a stop in the event that ends it.
+    For an older one, the event before is used.
+    """
     changes = [(event, body) for event, body in events if isinstance(body, JobEvent)]
     begun: _Stop | None = None
     for event, change in sorted(changes, key=lambda each: each[0].term):
@@ -389,7 +413,11 @@ def _stops(events: Iterable[Decoded], standing: StopView | None) -> Iterator[_St
 
 
 def _outside(run: JobRun, stops: Iterable[_Stop]) -> Iterator[JobRun]:
-    """Yield the parts of an estimated run that lie in no stop. A stop ends a term, and clocks differ by `SLACK_MS`."""
+    """Yield the parts of an estimated run that lie in no stop.
+
+    A stop ends a term. Since clocks differ by up to `SLACK_MS`, a stop that begins just after an unexplained end counts
+    as its cause, and a part that is shorter than that is dropped.
+    """
     end_ms = run.ended_ms or inf
     latest_ms = end_ms + SLACK_MS if run.ending is Ending.UNKNOWN else end_ms
     for stop in stops:
@@ -407,9 +435,11 @@ def _with_power_offs(runs: Sequence[JobRun], events: Sequence[Decoded]) -> list[
     """Return the runs, each with the last try to power its host off."""
     reports = [(event, body) for event, body in events if isinstance(body, HookEvent)]
     tries = hook_runs(event for event, body in reports if body.event == "power_off")
+    # The hosts, each with a term, for which the job started although they were not known to be off.
     unconfirmed = {(body.not_powered_off, body.term) for _, body in reports if body.not_powered_off}
     found = list(runs)
     for each in sorted(tries, key=lambda each: (each.term, each.seq)):
+        # The try belongs to the last run on its target before the term of the try.
         earlier = [at for at, run in enumerate(runs) if run.node == each.target and run.term < each.term]
         if not earlier:
             continue

@@ -2,6 +2,8 @@
 
 The lines are the `hook` events that the monitor shows. A node keeps the newest in memory, and all others in its log,
 from which it reads the last lines before its start.
+
+Each start of a node's process has a new `boot_id`, and numbers its events (`seq`) from 1.
 """
 
 from collections import Counter
@@ -39,9 +41,11 @@ SILENT_MS = 3_500
 BACKLOG_MAX = QUEUE_MAX // 2
 """A queue that gives this many events without running empty may have been full. ZeroMQ frees it in halves."""
 _TURN_MS = 500
+"""The longest wait for events, so that a missing node is noticed."""
 _ANSWER_S = 5.0
 _DISK_S = 2.0
 _QUESTION = RecentEvents(0, RECENT_MAX, only_hooks=True)
+"""The request for the hook events that a node has in memory."""
 
 
 class Output(NamedTuple):
@@ -60,10 +64,12 @@ class Output(NamedTuple):
 
     def forgetful(self, since_ms: int) -> list[NodeId]:
         """Return the nodes that may have printed lines after this time which they no longer have."""
-        cut = {
-            node: events for node, events in self.events.items() if len(events) >= RECENT_MAX or node in self.partial
-        }
-        return [node for node, events in cut.items() if not events or events[0].wall_ms > since_ms]
+        nodes = []
+        for node, events in self.events.items():
+            lacks_oldest = len(events) >= RECENT_MAX or node in self.partial
+            if lacks_oldest and (not events or events[0].wall_ms > since_ms):
+                nodes.append(node)
+        return nodes
 
 
 def read_output(config: Config, statuses: Mapping[NodeId, Status | None]) -> Output:
@@ -94,6 +100,7 @@ def _results(
 def _as_event(config: Config, node: NodeId, line: EarlierLine) -> Event:
     """Return a line of the log as an event. The log has neither its stream nor anything about its run."""
     data = data_of(HookEvent(hook="", seq=0, event=line.event, term=0, state=HookState.OUTPUT, line=line.text))
+    # Only the node, the time and the data matter. The other fields are placeholders.
     return Event(1, config.cluster.name, node, "", 0, line.at_ms, 0, None, "hook", data)
 
 
@@ -126,6 +133,7 @@ class Position:
 
     def __init__(self, past: Output, now_ms: float) -> None:
         self._newest = {(each.node, each.boot_id): each.seq for events in past.events.values() for each in events}
+        """By node and process: the number of the newest event that `past` has. Only later events are new."""
         self._heard_ms = dict.fromkeys(past.events, now_ms)
         self._missing = set(past.missing)
         self._backlog: Counter[NodeId] = Counter()
@@ -145,6 +153,7 @@ class Position:
                 self._missing.remove(node)
                 yield Notice(Change.BACK, node)
             self._backlog[node] += len(delivery.events)
+            # Either the node's memory or the subscription's queue was full.
             if len(unread) >= RECENT_MAX or self._backlog[node] >= BACKLOG_MAX:
                 del self._backlog[node]
                 yield Notice(Change.OVERRUN, node)

@@ -2,6 +2,9 @@
 
 The leader ends its term, so the rest is an ordinary handover, usually to the same node. Nothing is recorded in the log,
 and the job therefore starts again whatever happens to the command.
+
+The *cleanup* is the run of the follower hook that stops the old service. A *doubt* is a text on why that service may
+still be up. In a status, `script` is the node's last run of the leader hook.
 """
 
 from msgspec.structs import replace
@@ -31,8 +34,12 @@ class PairWait:
         """The newest result of the follower hook for the old run."""
 
     def take(self, statuses: Statuses, now: float) -> Status | None:
-        """Return the status of the job's node, or None to look again; raise `ZraftError` if either hook has failed."""
-        old = statuses.get(self._node)
+        """Return the status of the job's node, or None to look again; raise `ZraftError` if either hook has failed.
+
+        It first waits for a ready new run, as after ``zraft job start``. Then it checks that the old service was
+        stopped.
+        """
+        old = statuses.get(self._node)  # The node of the old run.
         if old is not None and old.last_cleanup is not None and old.last_cleanup.term == self._restart.ended_term:
             self._cleanup = old.last_cleanup
         try:
@@ -48,7 +55,7 @@ class PairWait:
         doubt = self._doubt(old)
         if doubt and old is not None and old.is_cleaning and now < self._until:
             return None
-        if doubt and not self._restart.had_failed:
+        if doubt and not self._restart.had_failed:  # If the old run had failed anyway, the doubt is only a note.
             raise ZraftError(f"{doubt}. The job was started again on {job.node}. For details, run: zraft job logs")
         self._note_pending_cleanups(statuses, doubt)
         return statuses[job.node]
@@ -87,6 +94,6 @@ class PairWait:
         """Report each node on which an earlier run of the service may still be up."""
         if doubt:
             self._note(doubt)
-        for name, condition in conditions_of(filter(None, statuses.values())).items():
+        for name, condition in conditions_of(each for each in statuses.values() if each).items():
             if condition.owes_cleanup and not (doubt and name == self._node):
                 self._note(f"{name} has a pending cleanup, so an earlier run of the service may still be up there")

@@ -1,4 +1,7 @@
-"""How the power-off of a job's host has ended, from the recorded runs of the power-off hook. No I/O."""
+"""How the power-off of a job's host has ended, from the recorded runs of the power-off hook. No I/O.
+
+A new leader runs that hook to turn off the host on which the job ran last, before it starts the job itself.
+"""
 
 from enum import StrEnum, auto
 from typing import NamedTuple
@@ -47,6 +50,7 @@ class PowerOff(NamedTuple):
         if run.ended is None:
             return cls(run.target, PowerOffResult.UNFINISHED)
         end = ScriptExit(run.reason or ExitReason.EXIT, run.exit_code, run.signal, has_started=run.started is not None)
+        # A hook that could not be started has an error message as its reason. One of zraft's own reasons means a skip.
         was_skipped = not end.has_started and run.reason in tuple(ExitReason)
         if was_skipped:
             return cls(run.target, PowerOffResult.CANCELLED)
@@ -59,7 +63,9 @@ class PowerOff(NamedTuple):
             return cls(target, PowerOffResult.FAILED, end.describe())
         if target_answered:
             return cls(target, PowerOffResult.HOST_ANSWERED)
-        return cls(target, PowerOffResult.POWERED_OFF if end.result is Result.SUCCEEDED else PowerOffResult.CANCELLED)
+        if end.result is Result.SUCCEEDED:
+            return cls(target, PowerOffResult.POWERED_OFF)
+        return cls(target, PowerOffResult.CANCELLED)
 
     @property
     def text(self) -> str:

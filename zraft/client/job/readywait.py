@@ -1,4 +1,14 @@
-"""Waits until the job has a ready run, for ``member drain`` and ``cluster up --wait``."""
+"""Waits until the job has a ready run, for ``member drain`` and ``cluster up --wait``.
+
+Each function judges the nodes' statuses, which `job_state` summarizes. These terms recur:
+
+* The *holder* is the node that has the script lease, and so may run the job.
+* `job.facts` is what the nodes have reported, and `run.told` is one run as its node has reported it. In a status, that
+  same report is called `script`.
+* A job is *finishing* while it uses its stop grace.
+* A *daemon* is a process that the leader hook has left running when it exited.
+* `but` is a node whose runs do not count, because it is being drained.
+"""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -37,6 +47,7 @@ class Awaited(NamedTuple):
     readiness: Readiness | None
     """None while there is no such run."""
     text: str
+    """The state of the wait, as a clause for a message."""
     node: NodeId = ""
     is_stopped: bool = False
     """Whether the job is stopped, so that no run will come."""
@@ -54,8 +65,9 @@ def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Await
     if finishing := finishing_text(job.facts.finishing_run):
         return Awaited(None, finishing)
     if job.phase is Phase.STOPPED and (words := explain(job)):
-        return Awaited(None, words.line, is_stopped=job.facts.leader is not None)  # Others may have missed a start.
-    if job.phase is Phase.NONE:
+        # Only a leader's report of the stop is certain, since the other nodes may have missed a later start.
+        return Awaited(None, words.line, is_stopped=job.facts.leader is not None)
+    if job.phase is Phase.NONE:  # There is no job, so it is enough that another node has the script lease.
         holders = [name for name, each in job.facts.nodes.known.items() if name != but and is_holder(each)]
         if holders:
             return Awaited(Readiness.READY, "", holders[0])
@@ -92,7 +104,10 @@ def _after_daemon_crash(run: Run, status: Status) -> Awaited:
 
 
 def _has_failed_within(run: Run, waited_ms: float) -> bool:
-    """Return whether a run has failed, and is either the current one or has ended within the last `waited_ms`."""
+    """Return whether a run has failed, and is either the current one or has ended within the last `waited_ms`.
+
+    A run that has exited in order to be started again does not count. Nor does one of zraft's bundled example hooks.
+    """
     is_news = run.is_current or run.told.ago_ms <= waited_ms
     return run.readiness is Readiness.FAILED and is_news and not run.asks_again and not run.told.is_bundled
 
@@ -114,8 +129,10 @@ def await_run(ask: Callable[[], Statuses], began: float, until: float, but: Node
     while True:
         statuses = ask()
         run = awaited_run(statuses, (monotonic() - began) * 1_000, but)
-        is_done = run.readiness == Readiness.READY and not is_involved(statuses.get(but))
-        is_done &= not (but and newest_summary(statuses.values()).crashes.is_loop)  # A looping job is ready, too.
+        has_moved = run.readiness == Readiness.READY and not is_involved(statuses.get(but))
+        # In a crash loop, each run is ready for a moment. So a drain goes on waiting then.
+        drains_in_crash_loop = but and newest_summary(statuses.values()).crashes.is_loop
+        is_done = has_moved and not drains_in_crash_loop
         if is_done or run.is_stopped or run.readiness == Readiness.FAILED or monotonic() >= until:
             return run, statuses
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
@@ -128,7 +145,7 @@ def await_daemon(ask: Callable[[], Statuses], began: float, until: float) -> Awa
         own = statuses.get(run.node)
         if run.readiness is not Readiness.READY or own is None or not _has_young_daemon(own) or monotonic() >= until:
             return run
-        time.sleep(POLL_S)  # As above.
+        time.sleep(POLL_S)  # No event tells that a daemon has lasted.
 
 
 def _has_young_daemon(status: Status) -> bool:
@@ -142,7 +159,7 @@ def await_drain(
     ask: Callable[[], Statuses], began: float, until: float, node: NodeId, note: Callable[[str], object]
 ) -> None:
     """Wait until the job has left a drained node; raise `ZraftError` if the drain has not worked."""
-    watch = FinishWatch(note)
+    watch = FinishWatch(note)  # Reports the progress of a job that is finishing.
 
     def look() -> Statuses:
         statuses = ask()

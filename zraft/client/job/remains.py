@@ -3,6 +3,10 @@
 The cluster proves a stop once: it records that the script lease has ended, and that its last holder has stopped the
 job. A node that was down at that time may report a failed cleanup later. So each ``zraft job stop`` also checks the
 current reports.
+
+`Facts` is what all nodes have reported, and `own` is one node's `Condition`: its report on its hooks. The *cleanup* is
+the run of the follower hook that stops the service. A node *owes* it if it has given the job up, and the cleanup has
+not succeeded yet. In names, "script" means a hook: `has_script` says that the node has a leader hook.
 """
 
 from collections.abc import Iterator
@@ -49,6 +53,7 @@ def remains(facts: Facts) -> Iterator[Remnant]:
     for name, own in conditions.items():
         if found := _reported(name, own, facts) or _doubted(name, own, facts):
             yield found
+    # A service that a hook has started can outlive its node. So for such a job, each silent node is a doubt.
     if any(each.cleanup or each.lacks_cleanup or (each.runs and each.runs.has_cleanup) for each in conditions.values()):
         for name in facts.nodes.down:
             text = f"{name} did not answer, so if the job ran there, nothing shows that its service is down"
@@ -58,8 +63,9 @@ def remains(facts: Facts) -> Iterator[Remnant]:
 def _reported(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:
     """Return the remnant if a node itself reports that its run or its cleanup has not ended."""
     run = facts.runs.get(name)
-    runs = run is not None and run.state is RunState.RUNS and not run.told.is_bundled
-    if runs or own.has_unfinished_run or (own.is_holder and own.has_script):
+    # `told` is the run as the node has reported it. A bundled hook is zraft's example, and not the user's job.
+    is_running = run is not None and run.state is RunState.RUNS and not run.told.is_bundled
+    if is_running or own.has_unfinished_run or (own.is_holder and own.has_script):
         text = f"the job has not ended on {name}: end the processes that zraft status names"
         return Remnant(name, Kind.UNFINISHED_RUN, text)
     if own.is_cleanup_stuck or (own.cleanup == Cleanup.FAILED and own.owes_cleanup):
@@ -93,7 +99,8 @@ def _has_run_start_script(name: NodeId, own: Condition, facts: Facts) -> bool:
     """Return whether a node's leader hook has started a service and exited."""
     if own.lacks_cleanup is not None:
         return own.lacks_cleanup and own.owes_cleanup
-    run = facts.runs.get(name)  # A node of 0.17 tells only of its last run.
+    # A node of 0.17 does not report that. So infer it from its last run, and from the mode in its settings.
+    run = facts.runs.get(name)
     report = drift.reports(facts.nodes.known).get(name)
     mode = None if report is None else reported_values(report).get("leader.mode")
     return own.has_script and run is not None and run.state is RunState.DONE and mode in (None, "oneshot")

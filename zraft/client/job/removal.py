@@ -1,6 +1,11 @@
 """Warns if the removal of a member could let two instances of the job run. No I/O.
 
-See steps 7 and 10 in `zraft.hooks.deciding.guarantee`.
+The job runs on the *holder* of the script lease, which a status has in its field `office`. Normally the lease has a
+deadline at which the holder ends the job. While hooks are paused it has none, and is called *unbounded*. After the
+holder's removal, the cluster assumes that its job has ended, and starts the job elsewhere. So the operator must confirm
+that the host is off. The whole argument is in steps 7 and 10 of `zraft.hooks.deciding.guarantee`.
+
+In a status, `has_script` says whether the node has a leader hook, and `script` is its last run of that hook.
 """
 
 from collections.abc import Collection
@@ -15,11 +20,13 @@ from zraft.wire.sides import leading, main_side
 
 def unbounded_lease(statuses: Statuses, removed: Collection[NodeId]) -> LeaseView | None:
     """Return the script lease if one of the `removed` members holds it, and may run the job without a deadline."""
-    known = main_side(statuses.values())
+    known = main_side(statuses.values())  # After a split brain, only the statuses of the main side count.
+    # Trust the node that has applied most of the log; among equals, the leader.
     newest = max(known, key=lambda each: (each.last_applied, each.leader == each.node), default=None)
     if newest is None or (lease := newest.office) is None or lease.node not in removed:
         return None
     holder = statuses.get(lease.node or "")
+    # A holder without a leader hook runs no job, unless the record of the newest run still names it.
     if holder is not None and holder.has_script is False and newest_summary(known).node != lease.node:
         return None
     if lease.unbounded is None:  # An older node tells only what it waits for.
@@ -33,6 +40,8 @@ def overlap_warning(lease: LeaseView | None, *, answers: bool, is_later: bool = 
     A lease holder that `answers` the leader during a pause learns of its removal before the job starts elsewhere, so it
     needs no warning. With `is_later`, the removal happens only when its replacement has caught up, and by then it may
     no longer answer.
+
+    `lease.held` says that the holder still leads the term of its lease.
     """
     if lease is None or (answers and not is_later and (lease.paused or lease.held)):
         return ""
@@ -47,6 +56,7 @@ def overlap_warning(lease: LeaseView | None, *, answers: bool, is_later: bool = 
 def awaited_holder_warning(statuses: Statuses, removed: Collection[NodeId]) -> str:
     """Return what the operator must confirm if the job waits for one of these members; empty if it does not."""
     leader = leading({name: each for name, each in statuses.items() if each is not None})
+    # The earlier holder whose host must be powered off before the job starts again, if there is one.
     holder = leader.office.power_off if leader is not None and leader.office is not None else None
     if holder is None or not holder.is_awaited or holder.node not in removed:
         return ""
@@ -58,6 +68,6 @@ def awaited_holder_warning(statuses: Statuses, removed: Collection[NodeId]) -> s
 
 def has_ended_script(status: Status | None) -> bool:
     """Return whether a removed node shows that nothing is left of its job."""
-    return (
-        status is not None and not is_involved(status) and not (status.script and status.script.state == RunState.RUNS)
-    )
+    if status is None or is_involved(status):
+        return False
+    return not (status.script and status.script.state == RunState.RUNS)

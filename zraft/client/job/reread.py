@@ -15,8 +15,9 @@ ANSWER_S = 5.0
 def reread_everywhere(config: Config, timeout_s: float = ANSWER_S) -> list[str]:
     """Have all nodes read their files; return a line for each that has not. A job that runs keeps its values."""
     config, statuses = ask_all(config)
-    if not any(script.env_file for script in scripts_of(config.hooks).values()):
-        # Other hosts may have a file, but a node that cannot be asked is not worth a note then.
+    if not any(hook.env_file for hook in scripts_of(config.hooks).values()):
+        # This configuration has no `env_file`. That of another host may, so ask those nodes that can answer, and
+        # report nothing about the rest.
         statuses = {name: each for name, each in statuses.items() if _can_be_asked(each)}
     return reread_on(config, statuses, timeout_s)
 
@@ -24,6 +25,7 @@ def reread_everywhere(config: Config, timeout_s: float = ANSWER_S) -> list[str]:
 def reread_on(config: Config, statuses: Mapping[str, Status | None], timeout_s: float = ANSWER_S) -> list[str]:
     """Have the nodes of these statuses read their files; return a line for each that has not."""
     able = [name for name, each in statuses.items() if _can_be_asked(each)]
+    # Without a term, this request restarts nothing: the node only reads its files.
     replies = ask_nodes(config, HooksRestart, nodes=able, timeout_s=timeout_s) if able else {}
     lines = []
     for name, status in statuses.items():
@@ -37,4 +39,5 @@ def reread_on(config: Config, statuses: Mapping[str, Status | None], timeout_s: 
 
 
 def _can_be_asked(status: Status | None) -> bool:
-    return status is not None and status.outage is not None  # A node before 0.15 would not answer.
+    """Return whether a node answers, and knows the request. Both that and the field `outage` came with 0.15."""
+    return status is not None and status.outage is not None

@@ -1,4 +1,15 @@
-"""The work of ``zraft job restart``: asks the leader, waits for a ready run, and then tells the standbys."""
+"""The work of ``zraft job restart``: asks the leader, waits for a ready run, and then tells the standbys.
+
+The leader restarts the job in one of two ways, and its answer says which:
+
+* A job that runs in the foreground restarts in place. The answer is the lowest number (`seq`) that the new run can
+  have.
+* A *pair* is a service that the leader hook starts and the follower hook stops. The leader ends its term for that, so
+  the job may move. The answer is a `PairRestart`.
+
+The *standbys* are all other nodes, and are told to read their `env_file` again. In a status, `script` is the node's
+last run of the leader hook. A job is *finishing* while it uses its stop grace.
+"""
 
 import time
 from collections.abc import Callable, Iterator
@@ -45,6 +56,7 @@ def restart_script(
         raise Unavailable("no node leads, so nothing was restarted; see zraft status")
     name = found.node
     config, statuses = ask_all(config)
+    # If the leader has not answered, ask it again with a longer timeout.
     if (leader := statuses.get(name) or ask_statuses(config, [name], timeout_s=patience_s)[name]) is None:
         raise Unavailable(f"the leader {name} does not answer; nothing was restarted")
     answer = _ask_for_restart(config, leader, patience_s)
@@ -53,7 +65,7 @@ def restart_script(
         for line in reread_on(config, standbys):  # The job may move, so they need the new variables at once.
             note(line)
         timeout_s = timeout_s or default_timeout_s(config, statuses) + answer.limit_ms / 1_000
-        now = _await_pair(config, PairWait(name, answer, began, timeout_s, watch_s=watch_s, note=note))
+        restarted = _await_pair(config, PairWait(name, answer, began, timeout_s, watch_s=watch_s, note=note))
         _note_other_jobs(config, statuses, note)
     else:
         timeout_s = timeout_s or default_timeout_s(config, statuses)
@@ -64,16 +76,16 @@ def restart_script(
         if last is None or lack:
             advice = f". {GOES_ON}" if last and last.script and last.script.finishing else "; see zraft status"
             raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}{advice}")
-        now = last
-    for line in _notes_after(statuses.get(now.node) or leader, now):
+        restarted = last
+    for line in _notes_after(statuses.get(restarted.node) or leader, restarted):
         note(line)
-    return now
+    return restarted
 
 
 def _ask_for_restart(config: Config, leader: Status, patience_s: float) -> int | PairRestart:
     """Have the leader restart the job; return the result of its `HooksRestart`."""
     name = leader.node
-    if leader.outage is None:  # An older node would not answer at all.
+    if leader.outage is None:  # Only a node before 0.15 lacks this field, and it would not answer at all.
         raise InvalidRequest(f"this needs zraft 0.15 or later on the leader; upgrade {name}, or restart its node")
     request = partial(HooksRestart, term=leader.term, allows_new_term=True)
     reply = ask_nodes(config, request, nodes=[name], timeout_s=patience_s)[name]
@@ -95,34 +107,41 @@ def _ask_for_restart(config: Config, leader: Status, patience_s: float) -> int |
 def _await_run(
     config: Config, leader: Status, seq: int, until: float, *, watch_s: float | None, note: Callable[[str], None]
 ) -> tuple[Status | None, str]:
-    """Wait for a restart under the same lease; return the node's last status, and what the new run still lacks."""
+    """Wait for a restart under the same lease; return the node's last status, and what the new run still lacks.
+
+    That text is empty if the run is ready. The wait ends then, or at `until`; but never while the new run is being
+    watched for `watch_s`.
+    """
     name = leader.node
-    started_at = inf
+    started_at = inf  # When the new run was first seen.
     finish = FinishWatch(note)
     while True:
-        now = ask_statuses(config, [name], settings=True)[name]
-        finish.take({name: now}, monotonic())
+        status = ask_statuses(config, [name], settings=True)[name]
+        finish.take({name: status}, monotonic())
         if finish.obstacle:
-            why = "does not answer" if now is None else "may not start it again"
+            why = "does not answer" if status is None else "may not start it again"
             raise ZraftError(f"the job was stopped for the restart, but {name} {why}. Run: zraft status")
         if finish.finishing and finish.finishing.cause != StopCause.RESTART:
             raise ZraftError(f"the restart was superseded, and {finish.sentence}. {GOES_ON}")
-        lack = f"{name} does not answer" if now is None else why_not_restarted(leader, seq, now, note)
+        lack = f"{name} does not answer" if status is None else why_not_restarted(leader, seq, status, note)
         lack = finish.sentence or lack
-        if now is not None and now.script is not None and now.script.seq >= seq:
+        if status is not None and status.script is not None and status.script.seq >= seq:
             started_at = min(started_at, monotonic())
-            watch_s = default_watch_s(now, note) if watch_s is None else watch_s
+            watch_s = default_watch_s(status, note) if watch_s is None else watch_s
+        # The end of the watch is infinite until the new run was seen, and the watch has not begun then.
         is_watching = watch_s is not None and monotonic() < started_at + watch_s < inf
         if not is_watching and (not lack or monotonic() >= until):
-            return now, lack
+            return status, lack
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
 
 
 def _await_pair(config: Config, wait: PairWait) -> Status:
     """Poll the nodes until the restart of a service that hooks start and stop is over; return its node's status."""
-    while (holder := wait.take(ask_all(config)[1], monotonic())) is None:
-        time.sleep(POLL_S)  # As above.
-    return holder
+    while True:
+        _, statuses = ask_all(config)
+        if (status := wait.take(statuses, monotonic())) is not None:
+            return status
+        time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
 
 
 def _note_other_jobs(config: Config, statuses: Statuses, note: Callable[[str], None]) -> None:
@@ -144,13 +163,16 @@ def _notes_after(before: Status, now: Status) -> Iterator[str]:
 def why_not_restarted(before: Status, seq: int, now: Status, note: Callable[[str], None]) -> str:
     """Return why no run from number `seq` on is ready yet; raise `ZraftError` if that run has failed or moved.
 
-    `note` gets the last lines of a failed run.
+    `before` and `now` are the node's status before the restart and at present. `note` gets the last lines of a failed
+    run.
     """
     run = now.script if now.pid == before.pid and now.script is not None and now.script.seq >= seq else None
-    found = awaited_run({now.node: now} if run else {}, inf)
+    statuses = {now.node: now} if run else {}  # Without a new run, the old one must not be judged in its place.
+    found = awaited_run(statuses, inf)
     if run is not None and found.readiness == Readiness.FAILED:
         report = drift.reports({now.node: now}).get(now.node)
-        for line in report.script_lines if report else ():
+        last_lines = report.script_lines if report else ()
+        for line in last_lines:
             note(f"{now.node} | {one_line(line)}")
         why = for_display(run.why_not_ready) or f"its daemon crashed ({run.daemon_crash})"
         raise ZraftError(f"the restarted job failed on {now.node}: {why}")

@@ -2,6 +2,8 @@
 
 A planned stop gives the job its *stop grace* to finish its work. Removing the job's node or resuming hooks may instead
 end the job within the shorter ``--grace``.
+
+In a status, `script` is the node's last run of the job, and `office` is the script lease.
 """
 
 from zraft.wire.requests import Status

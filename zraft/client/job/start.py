@@ -1,4 +1,9 @@
-"""The work of ``zraft job start``: has the nodes read their files, ends the stop, and waits for a ready run."""
+"""The work of ``zraft job start``: has the nodes read their files, ends the stop, and waits for a ready run.
+
+A *stop* is the state that ``zraft job stop`` records in the log. `job.facts` is what the nodes have reported, and
+`run.told` is one run as its node has reported it. A job is *finishing* while it uses its stop grace. To *watch* a run
+means to wait a while after its start, to see that it does not crash.
+"""
 
 import time
 from math import inf
@@ -33,6 +38,7 @@ def start_job(config: Config, timeout_s: float | None, watch_s: float | None, no
     Raises `InvalidRequest` or `Unavailable` if the job stays stopped, and `ZraftError` if the run fails or is late.
     """
     config, statuses = ask_all(config)
+    # By default, also allow for the time that the cluster waits for a lost host's run to end.
     leases_ms = [each.host_loss.pause_ms for each in statuses.values() if each is not None and each.host_loss]
     timeout_s = timeout_s or default_timeout_s(config, statuses) + max(leases_ms, default=0) / 1_000
     _check_leaders_files(config, job_state(statuses))
@@ -46,9 +52,11 @@ def start_job(config: Config, timeout_s: float | None, watch_s: float | None, no
 
 def await_start(config: Config, wait: "StartWait") -> JobState:
     """Ask the nodes until `wait` is over."""
-    while (job := wait.take(ask_all(config)[1], monotonic())) is None:
+    while True:
+        _, statuses = ask_all(config)
+        if (job := wait.take(statuses, monotonic())) is not None:
+            return job
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
-    return job
 
 
 def _check_leaders_files(config: Config, job: JobState) -> None:
@@ -56,6 +64,7 @@ def _check_leaders_files(config: Config, job: JobState) -> None:
     if job.stop is None or job.facts.leader is None:
         return
     name = job.facts.leader.node
+    # Without a term, this request restarts nothing: the leader only reads its files.
     reply = ask_nodes(config, HooksRestart, nodes=[name], timeout_s=ANSWER_S)[name]
     if reply is not None and reply.outcome == Outcome.INVALID:
         raise InvalidRequest(f"the job stays stopped, since {name} cannot read its files: {reply.message}")
@@ -93,6 +102,7 @@ class StartWait:
         self._watch_s = watch_s
         self._note = note
         self._started_at = inf
+        """When the ready run started, on the caller's clock; infinite until one is seen."""
         self._finish = FinishWatch(note)
         self._told: set[Cause | None] = set()
         """The obstacles that have been reported, each only once."""
@@ -101,7 +111,7 @@ class StartWait:
         """Return the job's state if the wait is over, or None to look again; raise `ZraftError` at a failure."""
         job = job_state(statuses)
         run = awaited_run(statuses, (now - self._since) * 1_000)
-        if job.phase is Phase.NONE:
+        if job.phase is Phase.NONE:  # No node has a job.
             return job
         if job.phase is Phase.STOPPED and job.facts.leader is not None:
             raise ZraftError(f"another command has stopped the job again: {run.text}")
@@ -112,6 +122,7 @@ class StartWait:
             raise ZraftError(f"{self._done}, but {run.text}; see zraft job status")
         if run.readiness is Readiness.READY:
             return job if self._has_lasted(job, now) else None
+        # No run is ready yet. `lack` says why, for the note or for the error at the timeout.
         words = explain(job) if job.cause in _OBSTACLES else None
         lack = run.text if words is None else words.line
         if self._finish.finishing:
@@ -120,6 +131,7 @@ class StartWait:
             raise ZraftError(
                 f"{self._done}, but after the --timeout of {self._timeout_s:g} s, {lack}; see zraft job status"
             )
+        # A handover is slow if the old run had to finish first, which was reported already.
         is_expected = self._finish.has_begun and job.cause is Cause.SLOW_HANDOVER
         if words is not None and job.cause not in self._told and not is_expected:
             self._told.add(job.cause)
@@ -128,7 +140,7 @@ class StartWait:
 
     def _has_lasted(self, job: JobState, now: float) -> bool:
         """Return whether the ready run has lasted as long as it is to be watched."""
-        if job.run is None or job.run.state is RunState.DONE:
+        if job.run is None or job.run.state is RunState.DONE:  # A hook that has exited with 0 leaves nothing to watch.
             return True
         self._started_at = min(self._started_at, now - job.run.told.ago_ms / 1_000)
         if self._watch_s is None and self._started_at >= self._since:  # An older run needs no watch by default.

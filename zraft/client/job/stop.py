@@ -2,6 +2,10 @@
 
 A stop is *proved* once the cluster knows that the last lease holder no longer runs the job. Until then, the leader
 reports what the proof waits for, in `StopView.awaits`.
+
+After the proof, the command also compares the nodes' own reports, the `Facts`. A `Remnant` is a node on which the job
+may still be up. It is a *doubt* if zraft merely cannot tell, and doubts do not fail the command. A job is *finishing*
+while it uses its stop grace. Its *cleanup* is the run of the follower hook that stops its service.
 """
 
 import time
@@ -62,6 +66,7 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
         raise InvalidRequest(f"--reason: {len(reason)} characters are more than {REASON_MAX}; nothing was stopped")
     began = monotonic()
     config, statuses = ask_all(config)
+    # By default, also allow for the follower hook, which runs after the job has ended.
     patience_s = timeout_s or default_timeout_s(config, statuses) + (config.hooks.timeout_of("follower") or 0) / 1_000
     set_stopped(config, statuses, patience_s, is_stopped=True, reason=reason)
     before = job_state(statuses)
@@ -81,7 +86,7 @@ def _await_proof(config: Config, wait: "ProofWait", *, may_finish: bool = False)
     """Poll the leader until the stop is proved. With `may_finish`, also follow the job during its stop grace."""
     with closing(LeaderClient(Topology.of(config), _ANSWER_S)) as leader:
         while True:
-            # The stop grace is for the job, and no reason to wait minutes for a leader.
+            # With a stop grace, the deadline may be minutes away. That time is for the job, not for finding a leader.
             until = min(wait.until, monotonic() + REQUEST_S) if wait.finish.has_begun else wait.until
             try:
                 reply = leader.ask(JobStopQuery, max(until, monotonic() + _ANSWER_S), changes=False)
@@ -89,18 +94,25 @@ def _await_proof(config: Config, wait: "ProofWait", *, may_finish: bool = False)
                 raise
             except Unavailable as error:
                 if may_finish:
-                    wait.finish.take(ask_all(config)[1], monotonic())
+                    _follow_finish(config, wait)
                 raise _unproved("a leader") from error
             stop = None if reply.result is None else read_result(reply, StopView)
             if may_finish:
-                wait.finish.take(ask_all(config)[1], monotonic())
+                _follow_finish(config, wait)
             if stopped := wait.take(stop, monotonic()):
                 return stopped
             time.sleep(POLL_S)  # Only a read can confirm that the stop still stands.
 
 
+def _follow_finish(config: Config, wait: "ProofWait") -> None:
+    """Ask the nodes how far a finishing job has come, and have that reported."""
+    _, statuses = ask_all(config)
+    wait.finish.take(statuses, monotonic())
+
+
 def _present_facts(config: Config) -> Facts:
-    return job_state(ask_all(config, settings=True)[1]).facts
+    _, statuses = ask_all(config, settings=True)
+    return job_state(statuses).facts
 
 
 def set_stopped(config: Config, statuses: Statuses, timeout_s: float, *, is_stopped: bool, reason: str = "") -> None:
@@ -131,11 +143,14 @@ class ProofWait:
         self._note = note
         self._look = look
         self._proved_at = inf
+        """When the nodes' reports first contradicted the proved stop."""
         self._covers_lease = covers_lease
         self._number: int | None = None
         """The number of the stop in the first answer. Another number means that the job was started in between."""
         self._told: set[tuple[str, NodeId | None]] = set()
+        """What the proof has waited for, and on which node. Each pair is reported only once."""
         self._gives_up_at = inf
+        """When to stop waiting for a follower hook that has failed, or whose node is silent."""
 
     def take(self, stop: StopView | None, now: float) -> Stopped | None:
         """Return the stop if it is complete, or None to read again; raise `ZraftError` if waiting does not help."""

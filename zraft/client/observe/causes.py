@@ -1,6 +1,10 @@
 """Finds the faults that no single status shows: a leader that this client cannot see, broken links, and slow hosts.
 
 A node is *unseen* if it does not answer this client, although other nodes still reach it.
+
+`nodes` sorts the voters into those that are `answering` and those that are `down`, as this client sees them; `known`
+has the statuses. A status lists the nodes to which it is `unconnected`. That of a leader also lists the members that
+are `hindered`: they do not help it to commit.
 """
 
 from itertools import combinations
@@ -19,7 +23,7 @@ def witnesses(nodes: VoterCount) -> list[Status]:
 
     Only nodes of the newest term count, and only if less than half of their election timeout has passed.
     """
-    side = main_side(nodes.known.values())
+    side = main_side(nodes.known.values())  # After a split brain, only the statuses of the main side count.
     term = max((each.term for each in side), default=0)
     current = [each for each in side if each.term == term and each.election_timer_ms < each.election_timeout_ms / 2]
     return [each for each in current if each.leader in nodes.down or _has_unseen_majority(each, nodes)]
@@ -29,7 +33,9 @@ def broken_links(nodes: VoterCount) -> list[tuple[NodeId, NodeId]]:
     """Return the pairs of voters that cannot connect to each other, although both answer this client or the leader."""
     settled = [nodes.known[name] for name in nodes.answering if nodes.known[name].uptime_s >= CONNECTING_S]
     unseen = [name for name in nodes.down if any(_hears_as_leader(each, name) for each in settled)]
-    to_unseen = [(one.node, name) for one in settled for name in unseen if name in one.unconnected]
+    to_unseen = []
+    for one in settled:
+        to_unseen += [(one.node, name) for name in unseen if name in one.unconnected]
     among_answering = [
         (one.node, other.node)
         for one, other in combinations(settled, 2)
@@ -42,6 +48,7 @@ def connected_spare(nodes: VoterCount) -> int:
     """Return how many more voters may fail, counting only voters that all reach each other."""
     broken = broken_links(nodes)
     together: list[NodeId] = []
+    # Pick greedily, beginning with the voters that have the fewest broken links.
     for name in sorted(nodes.up, key=lambda name: sum(name in link for link in broken)):
         if not any((name, other) in broken or (other, name) in broken for other in together):
             together.append(name)
@@ -51,7 +58,9 @@ def connected_spare(nodes: VoterCount) -> int:
 def about_links(nodes: VoterCount) -> str:
     """Return the broken links, with advice; empty if there is none."""
     links = ", ".join(f"between {one} and {other}" for one, other in broken_links(nodes))
-    return links and f"The link is broken {links}. Check the network and firewalls."
+    if not links:
+        return ""
+    return f"The link is broken {links}. Check the network and firewalls."
 
 
 def about_slow_nodes(nodes: VoterCount) -> str:
@@ -70,4 +79,5 @@ def _has_unseen_majority(status: Status, nodes: VoterCount) -> bool:
     if status.role != Role.LEADER or not status.voters or status.role_s < ARRIVING_S:
         return False  # A new leader, or one up to version 0.10, does not report its silent members.
     unseen = [name for name in nodes.down if name not in status.hindered]
-    return nodes.spare < 0 and nodes.voters.has_majority([*nodes.up, *unseen])
+    lacks_majority = nodes.spare < 0
+    return lacks_majority and nodes.voters.has_majority([*nodes.up, *unseen])

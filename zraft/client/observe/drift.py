@@ -1,4 +1,9 @@
-"""Configuration drift: compares the settings with which nodes run to their file, and to each other."""
+"""Configuration drift: compares the settings with which nodes run to their file, and to each other.
+
+A node's `Report` has its settings, each with its origin. Of a setting that differs, `runs` is the value with which the
+node runs, and `wanted` is the value that it is compared with. A setting *beats the file* if an environment variable or
+a flag has set it.
+"""
 
 import os
 import socket
@@ -25,7 +30,8 @@ Answers = Mapping[NodeId, Status | None]
 def running(config: Config) -> Answers:
     """Return the statuses of the nodes with their settings, for a command that also works without a running cluster."""
     try:
-        return ask_all(with_members(config), settings=True)[1]
+        _, answers = ask_all(with_members(config), settings=True)
+        return answers
     except ZraftError:  # No node runs with this configuration, as far as this user can tell. `zraft status` says why.
         return {}
 
@@ -42,6 +48,7 @@ def local_reports(config: Config, answers: Answers) -> dict[NodeId, Report]:
         status = answers[name]
         data = os.path.join(report.settings["storage.directory"].value, name)
         is_here = status is not None and status.host == socket.gethostname()
+        # If this user may not look into the directory, assume that the data is there.
         may_have_data = os.path.isdir(data) or not os.access(os.path.dirname(data), os.X_OK)
         if report.file and os.path.realpath(report.file) == os.path.realpath(config.path) and is_here and may_have_data:
             found[name] = report
@@ -58,20 +65,22 @@ def file_warnings(
     those settings of hooks count that a restart of the job does not apply.
     """
     found = {}
-    own = settings_of(config) if shown else {}
+    own = settings_of(config) if shown else {}  # The settings as this command sees them, with its shell's variables.
     for name, report in local_reports(config, answers).items():
         try:
             written = settings_of(load_file_alone(report.file), name)
         except ConfigError as error:
             found[name] = [f"its file is invalid now: {error.mistakes[0]}"]
             continue
+        # The options for which the command would print another value than the node runs with.
         misleading = {key for key, _, _ in differences(report.settings, own) if key.startswith(f"{shown}.")}
-        found[name] = [
-            _describe(key, runs, wanted, report)
-            for key, runs, wanted in differences(report.settings, written)
-            if wanted.is_from_file or not runs.beats_file or key in misleading
-            if not is_job_restart or (key.startswith("hooks.") and not _is_edited_env_file(key, runs, wanted))
-        ]
+        found[name] = []
+        for key, runs, wanted in differences(report.settings, written):
+            only_replaces_default = runs.beats_file and not wanted.is_from_file
+            if only_replaces_default and key not in misleading:
+                continue
+            if not is_job_restart or (key.startswith("hooks.") and not _is_edited_env_file(key, runs, wanted)):
+                found[name].append(_describe(key, runs, wanted, report))
         found[name] += [
             f"{key}: runs with {runs}; {wanted} comes from {wanted.origin} in this shell"
             for key, runs, wanted in differences(report.settings, own)
@@ -112,6 +121,7 @@ def disagreements(answers: Answers) -> Iterator[str]:
         if len(values) > 1:
             listed = ", ".join(f"{value} on {names}" for value, names in values.items())
             yield f"{key} differs between nodes: {listed}; give all the same value, and restart them"
+    # For each node with a leader hook: whether it also has a follower hook.
     cleans = {name: _has_script(each, "follower") for name, each in members.items() if _has_script(each, "leader")}
     if len({*cleans.values()}) > 1:
         lacking = " ".join(name for name in cleans if not cleans[name])
@@ -146,13 +156,16 @@ def with_warnings(config: Config, answers: Answers) -> dict[NodeId, Status | Non
     """Return the nodes' statuses, with warnings about configuration drift added."""
     own = file_warnings(config, answers)
     common = list(disagreements(answers))
-    common += filter(None, [addresses.difference(addresses.configured(answers.values())), job_warning(answers)])
-    return {
-        name: each and msgspec.structs.replace(each, warnings=[*each.warnings, *own.get(name, ()), *common])
-        for name, each in answers.items()
-    }
+    about_addresses = addresses.difference(addresses.configured(answers.values()))
+    common += [warning for warning in (about_addresses, job_warning(answers)) if warning]
+    statuses = dict(answers)
+    for name, each in answers.items():
+        if each is not None:
+            statuses[name] = msgspec.structs.replace(each, warnings=[*each.warnings, *own.get(name, ()), *common])
+    return statuses
 
 
 def by_text(texts: Mapping[NodeId, list[str]]) -> dict[str, str]:
     """Return each text once, with the names of the nodes that have it."""
-    return {text: " ".join(name for name in texts if text in texts[name]) for own in texts.values() for text in own}
+    all_texts = [text for own in texts.values() for text in own]
+    return {text: " ".join(name for name in texts if text in texts[name]) for text in all_texts}

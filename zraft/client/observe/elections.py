@@ -59,9 +59,13 @@ class ElectionRecord(msgspec.Struct, frozen=True):
 
 
 def merged_elections(won: Iterable[commands.Election], events: Iterable[Event]) -> list[ElectionRecord]:
-    """Merge the elections in the log (`won`) with the nodes' unordered events; return one per term, oldest first."""
+    """Merge the elections in the log (`won`) with the nodes' unordered events; return one per term, oldest first.
+
+    Each step may overrule or complete the one before: first the candidates' own reports, then the voters' reports, and
+    last the log. Pre-votes are ignored.
+    """
     terms: dict[Term, dict[NodeId, Candidacy]] = {}
-    votes: list[tuple[NodeId, VoteEvent, Event]] = []
+    votes: list[tuple[NodeId, VoteEvent, Event]] = []  # Each with the candidate, and the voter's event.
     for event, body in decoded(events):
         match body:
             case CandidacyEvent() | VoteEvent(what="requested", pre=False):
@@ -96,6 +100,7 @@ def _election(term: Term, candidacies: dict[NodeId, Candidacy]) -> ElectionRecor
 
 def _weight(candidacy: Candidacy) -> tuple[bool, int, bytes]:
     """Return a sort key for reports about one candidacy. A report of its end outweighs one of its start."""
+    # The encoded candidacy only breaks ties, so that the order of the events does not matter.
     return candidacy.outcome != UNKNOWN, candidacy.wall_ms, msgspec.json.encode(candidacy)
 
 

@@ -42,7 +42,10 @@ _TRANSFERS = {
     "drained": Ending.DRAIN,
     "health check fails": Ending.CHECK_FAILED,
 }
-"""The ending, by the reason that a leader sends with a leadership transfer."""
+"""The ending, by the reason that a leader sends with a leadership transfer.
+
+`RELUCTANT` is the reason of a leader that gives up leadership because its hooks fail.
+"""
 
 
 def failure_in(why: str) -> str:

@@ -3,6 +3,10 @@
 `follow` subscribes to the events of each node. When one is published, the file is read from the last position. Events
 that the subscription drops, or that precede it, are in the file as well. So each event is shown once, and the events of
 a node are in order. An event that a node could not write to its file is shown as it was published.
+
+A node has two event files: one for heartbeats, and one for the rest. A `Reading` is a position in one of them, and a
+*question* is the request for the next page from there. Each start of a node's process has a new `boot_id`, and numbers
+its events (`seq`) from 1.
 """
 
 import heapq
@@ -107,19 +111,17 @@ def read_past(
             for reader in waiting:
                 reader.advance(monotonic())
         check_cluster(channels, waits=True)
-    return Past(
-        [stream for reader in readers for stream in reader.streams if stream],
-        [reading for reader in readers for reading in reader.readings],
-        silent := [node for node, reader in zip(endpoints, readers, strict=True) if reader.is_silent],
-        tuple(silent),
-    )
+    streams = [stream for reader in readers for stream in reader.streams if stream]
+    positions = [reading for reader in readers for reading in reader.readings]
+    silent = [node for node, reader in zip(endpoints, readers, strict=True) if reader.is_silent]
+    return Past(streams, positions, silent, tuple(silent))
 
 
 def completed(past: Past, records: Records, nodes: Iterable[NodeId], kinds: Sequence[str], since_ms: int) -> Past:
     """Return `past` with this host's records added: the events of silent and removed nodes, and of the supervisor."""
     streams = list(past.streams)
     silent = []
-    former = records.former(nodes)
+    former = records.former(nodes)  # The nodes that were removed from the cluster.
     for node in [*past.silent, *former]:
         found = records.of_node(node, kinds, since_ms)
         if found is None and node not in former:
@@ -127,7 +129,7 @@ def completed(past: Past, records: Records, nodes: Iterable[NodeId], kinds: Sequ
         if found is None:
             continue
         streams.append(found)
-        for reading, event in product(past.readings, found):
+        for reading, event in product(past.readings, found):  # So that `follow` does not show these events again.
             if reading.selects(event):
                 reading.mark_read(event)
     if not kinds or "process" in kinds:
@@ -198,6 +200,7 @@ class Reading:
         self._since_ms = since_ms
         self._serial = 0
         self._offset = 0
+        """With `_serial`, the position in the file, as the node has given it with the last page."""
         self._newest: dict[str, int] = {}
         """For each process of the node, the sequence number of the newest event read."""
         self.more = True
@@ -257,6 +260,7 @@ class Reading:
 
 def readings(node: NodeId, kinds: Sequence[str], since_ms: int) -> list[Reading]:
     """Return a reading for each file of a node that can contain events of these kinds."""
+    # True stands for the file of heartbeats, and False for the other one. No kinds means both.
     files = {kind == "heartbeat" for kind in kinds} or {False, True}
     return [Reading(node, heartbeats=heartbeats, kinds=kinds, since_ms=since_ms) for heartbeats in sorted(files)]
 
@@ -296,8 +300,11 @@ class _PastReader:
         for reply in self.channel.replies():
             if reply.id == self._id:
                 self.streams[self._at] += self.readings[self._at].take(reply)
-                self._at += not self.readings[self._at].more  # At the end of a file, go on to the next reading.
-                self._id, self.deadline = None, now + (BUSY_S if reply.outcome == Outcome.REFUSED else 0)
+                if not self.readings[self._at].more:  # At the end of a file, go on to the next reading.
+                    self._at += 1
+                pause_s = BUSY_S if reply.outcome == Outcome.REFUSED else 0
+                self._id = None
+                self.deadline = now + pause_s
         is_wrong_node = isinstance(self.channel.mistake, Misdirected | OtherCluster)
         if is_wrong_node or (self._id is not None and now >= self.deadline):
             self.is_silent = True
@@ -341,9 +348,10 @@ class FollowedFile:
             self.published(event)
         # A status comes every second. It limits the delay of events that the subscription has dropped.
         self._may_have_more |= heard.has_connected or any(event.kind == "status" for event in heard.events)
-        found = [
-            event for reply in heard.replies if reply.id == self.question_id for event in self.answered(reply, now)
-        ]
+        found = []
+        for reply in heard.replies:
+            if reply.id == self.question_id:
+                found += self.answered(reply, now)
         if heard.has_connected:  # The request in flight may be lost.
             self.question_id = None
             self.deadline = math.inf
@@ -369,7 +377,7 @@ class FollowedFile:
         self.unread = {key: event for key, event in self.unread.items() if not self.reading.has(event)}
         if not self.reading.more:
             found += self._take_unrecorded()
-        elif reply.result is None:
+        elif reply.result is None:  # The node was too busy to answer.
             self.deadline = now + BUSY_S
         self._may_have_more = self._may_have_more or self.reading.more or bool(self.unread)
         return found

@@ -2,6 +2,9 @@
 
 The summary is called a *verdict*: a level such as OK, one line of text, and advice. Each rule in `verdict` checks one
 aspect of the cluster, and yields *findings*. The table `PRECEDENCE` orders them, and says whose advice is shown.
+
+A node *stays out* if it runs, but refuses to take part in the cluster. A *generation* is one life of the cluster; a
+restore begins a new one.
 """
 
 from collections.abc import Iterable
@@ -53,6 +56,7 @@ class Verdict(NamedTuple):
 
     def lines(self) -> list[str]:
         """Format the verdict for display: a line with level and text, and a line for each statement of the advice."""
+        # The last statement stays as it is.
         advice = [*map(_with_full_stop, self.statements[:-1]), *self.statements[-1:]]
         return [f"{self.level}  {self.text}", *(f"    {each}" for each in advice)]
 
@@ -163,6 +167,7 @@ def verdict_of(findings: Iterable[Finding]) -> Verdict:
     advised = [finding for finding in ordered if PRECEDENCE[finding.kind] is Shown.FIRST] + root_causes[:1]
     level = Level.OK
     for finding in ordered:
+        # Findings that come first, and the root cause, are in `advised` already. `level` is that of earlier findings.
         is_shown = {
             Shown.FIRST: False,
             Shown.ALWAYS: True,
@@ -174,4 +179,5 @@ def verdict_of(findings: Iterable[Finding]) -> Verdict:
             advised.append(finding)
         level = max(level, finding.level, key=list(Level).index)
     text = " ".join(finding.text for finding in ordered if finding.text)
-    return Verdict(level, text, tuple(each for finding in advised for each in finding.advice if each))
+    statements = tuple(each for finding in advised for each in finding.advice if each)
+    return Verdict(level, text, statements)

@@ -2,6 +2,9 @@
 
 The job is *finishing* from the moment it is told to stop until it exits, at most for its stop grace. The command polls
 the nodes meanwhile, and each poll is a *look*.
+
+In a status, `script` is the node's last run of the job, and `seq` is that run's number. `job.facts` is what all nodes
+have reported, and `run.told` is one run as its node has reported it.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,7 +26,8 @@ GOES_ON = "The stop goes on. Run: zraft job status"
 
 def stop_grace_s(statuses: Mapping[NodeId, Status | None]) -> float:
     """Return the longest stop grace of the nodes that have run the job; 0 if they have none."""
-    return max((each.script.stop_grace_ms for each in statuses.values() if each and each.script), default=0) / 1_000
+    graces_ms = (each.script.stop_grace_ms for each in statuses.values() if each and each.script)
+    return max(graces_ms, default=0) / 1_000
 
 
 class FinishWatch:
@@ -31,6 +35,7 @@ class FinishWatch:
 
     def __init__(self, note: Callable[[str], object] = lambda _: None) -> None:
         self.finishing: Finishing | None = None
+        """The cause and progress of the stop at the last look; None if the job was not finishing."""
         self.sentence = ""
         """The progress at the last look; empty if the job was not finishing."""
         self.obstacle = ""
@@ -38,10 +43,12 @@ class FinishWatch:
         self._note = note
         self._holder: Status | None = None
         """The last status that showed the job finishing."""
+        # What was reported, so that progress is reported at intervals, and a bad end only once.
         self._noted_cause = ""
         self._noted_at = -inf
         self._has_noted_end = False
         self._blocked_since = inf
+        """Since when every look has shown an obstacle; infinite if the last one has not."""
 
     @property
     def has_begun(self) -> bool:
@@ -87,10 +94,12 @@ def _bad_end(before: Status, job: JobState) -> str:
     if status is None or status.pid != before.pid or status.script is None:
         return f"{node} went down while the job was finishing, which may have cut the stop short"
     run = status.script
+    # The result counts only if it is about the run that was finishing.
     result = run.stop_result if run.stopped_seq == before.script.seq else ""
     if result == StopResult.GRACE_EXPIRED:
         return f"the job was killed on {node} at the end of its stop grace of {run.stop_grace_ms / 1_000:g} s"
     is_running = run.seq == before.script.seq and run.state == RunState.RUNS
+    # A fault shortens a stop that still goes on by lowering its limit, or by replacing it with an ordinary stop.
     has_less_time = run.finishing is None or run.finishing.limit_ms < run.stop_grace_ms
     if result == StopResult.CUT_SHORT or (is_running and has_less_time):
         return f"a fault cut the stop short on {node}, so the job may not have finished its work"

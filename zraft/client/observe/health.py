@@ -31,6 +31,7 @@ def trouble(status: Status) -> str:
 
 def why_not_ready(status: Status) -> str:
     """Return why a node that confirms reads should get no clients; empty if it should."""
+    # A *rival* is another generation of this cluster that serves too, as after a restore from a backup.
     if newer := [each.leader for each in status.rivals if each.generation > status.generation]:
         return f"{SPLIT_BRAIN}: {newer[0]} leads a newer generation of the cluster"
     return why_no_writes(status)
@@ -53,6 +54,7 @@ def _is_here(node: Node) -> bool:
     if not sockets.is_tcp(node.peer):
         return True
     endpoint = names.numeric(node.peer)
+    # The host is what remains of ``tcp://HOST:PORT``, without the brackets of an IPv6 address.
     return endpoint is not None and sockets.is_own(endpoint.removeprefix("tcp://").rpartition(":")[0].strip("[]"))
 
 
@@ -85,7 +87,7 @@ class _Probe:
         self._node = node or ""
         if node is None:
             self._cluster_id = 0
-            self._endpoint = f"tcp://127.0.0.1:{config.discovery.port + 1}"
+            self._endpoint = f"tcp://127.0.0.1:{config.discovery.port + 1}"  # The client port follows the peer port.
         else:
             self._cluster_id = config.cluster_id
             self._endpoint = on_this_host(listening(config, node).client)
@@ -95,7 +97,8 @@ class _Probe:
         if waiting := self._greet():
             return f"{self._node} works; {waiting}"
         status = read_status(self._ask(StatusRequest, self._silence).result)
-        if why := f"{self._node} runs another version of zraft" if status is None else trouble(status):
+        why = f"{self._node} runs another version of zraft" if status is None else trouble(status)
+        if why:
             raise Unavailable(why)
         return f"{self._node} works"
 
@@ -112,7 +115,8 @@ class _Probe:
     def _greet(self) -> str:
         """Learn the ids of the node and of its cluster; return for what it waits, if it has no cluster yet."""
         hello = self._ask(Hello, self._silence).result
-        self._node, self._cluster_id = hello["node"], hello["cluster_id"]
+        self._node = hello["node"]
+        self._cluster_id = hello["cluster_id"]
         return "" if self._cluster_id else str(hello["waiting"])
 
     @property
@@ -123,9 +127,8 @@ class _Probe:
     def _ask(self, request: Callable[[int], Request], silence: str) -> Reply:
         """Send one request, and return the successful reply. `silence` is the error message if no reply comes."""
         within_s = min(max(self.until - monotonic(), TIMEOUT_S), ATTEMPT_MAX_S)
-        (reply,) = ask(
-            self._cluster_id, {self._node: self._endpoint}, request, within_s, keyring=self._keyring
-        ).values()
+        replies = ask(self._cluster_id, {self._node: self._endpoint}, request, within_s, keyring=self._keyring)
+        (reply,) = replies.values()
         if reply is None:
             raise Unavailable(silence)
         if reply.outcome == Outcome.DENIED:

@@ -2,6 +2,8 @@
 
 A term has at most one leader (paper §5.2). So if any node reports "n2 leads term 7", that is true, and only the newest
 term counts. A node that was paused or cut off may still name an older leader; this changes nothing.
+
+A transfer first lets the job *finish*: it may use its stop grace, which a `FinishWatch` follows.
 """
 
 import functools
@@ -103,6 +105,7 @@ def transfer(
         return before
     while True:
         reply = ask_nodes(config, request, nodes=[before.node], timeout_s=max(0.0, until - monotonic()))[before.node]
+        # Try again only while the node refuses, and still names itself as the leader.
         if reply is None or (reply.outcome, reply.leader) != (Outcome.REFUSED, before.node) or monotonic() >= until:
             break
         time.sleep(_PAUSE_S)  # The leader learns the fitness of `target` with the next heartbeat.
@@ -139,8 +142,8 @@ def _await_job(
         leader = leading({name: each for name, each in statuses.items() if each is not None})
         if leader is not None and leader.term > before.term:
             return until
-        run = None if leader is None else leader.script
-        if watch.has_begun and run is not None and run.seq > run.stopped_seq:
+        run = None if leader is None else leader.script  # The leader's last run of the job.
+        if watch.has_begun and run is not None and run.seq > run.stopped_seq:  # It is newer than the stopped run.
             raise ZraftError(
                 f"the transfer was called off, since {target} could no longer take over."
                 f" The job started again on {before.node}. Run: zraft status"
@@ -160,6 +163,7 @@ def endpoint_of(config: Config, node: NodeId) -> str:
 
 
 def _ask_all(config: Config) -> tuple[Config, Mapping[NodeId, Status | None]]:
+    """Return what `ask_all` returns; raise `Unavailable` if no node answers."""
     config, answers = ask_all(config)
     if not any(answers.values()):
         raise Unavailable(
@@ -195,6 +199,7 @@ class Leadership(Subscriptions):
         self._named_at = now_ms
         """When a node first reported the newest leader."""
         self._reported_term = 0
+        """The term of the last leader that `take` has returned."""
 
     def deadline(self, now_ms: float) -> float:
         """Return when to call `take` even if no socket is readable."""
@@ -214,7 +219,7 @@ class Leadership(Subscriptions):
             Another cluster answers, or this one was created again. Its terms say nothing about those reported so far.
         """
         for node, has_connected, events, replies in self.read(ready):
-            self.meet(reply.result for reply in replies)
+            self.meet(reply.result for reply in replies)  # Subscribe to the new members that these statuses name.
             for event in events:
                 self._note(node, event.data, 0, now_ms)
             for reply in replies:
@@ -223,7 +228,8 @@ class Leadership(Subscriptions):
                 self._ask_at[node] = now_ms
         for node, subscription in self.nodes.items():
             if now_ms >= self._ask_at.get(node, now_ms):
-                self._ask_at[node], self._terms_when_asked[node] = now_ms + SILENT_MS, self._terms.get(node, 0)
+                self._ask_at[node] = now_ms + SILENT_MS
+                self._terms_when_asked[node] = self._terms.get(node, 0)
                 subscription.questions.send(StatusRequest(0))  # If not connected, the next connection causes another.
         self.check_cluster()
         self._forgetful &= self.nodes.keys()
@@ -251,7 +257,8 @@ class Leadership(Subscriptions):
             report = convert(data, _Report)
         except msgspec.ValidationError:
             return  # From another version of zraft.
-        self.heard_at, self._ask_at[node] = now_ms, now_ms + SILENT_MS
+        self.heard_at = now_ms
+        self._ask_at[node] = now_ms + SILENT_MS
         term, leader = self._newest
         if report.term < lowest_term or (report.term == term and report.leader not in (None, leader)):
             self._forgetful.add(node)

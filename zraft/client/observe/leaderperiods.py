@@ -2,6 +2,10 @@
 
 The log has every leader, and when the next one was elected. Between the two there may have been no leader for a long
 time. The events tell more: those of the leader, of its successor, and of the supervisor about the leader's process.
+
+`judged_periods` works in three steps. `_winners` finds who has won each term. `_clues` turns events into *clues* about
+the end of each term's leadership. `_end` then picks the clue that explains the end best. A `Decoded` is a pair of an
+event and its decoded *body*.
 """
 
 from bisect import bisect_right
@@ -130,6 +134,7 @@ def judged_periods(leaders: Sequence[Leadership], events: Iterable[Decoded]) -> 
     ordered = sorted(events, key=lambda each: each.event.wall_ms)
     won = _winners(leaders, ordered)
     clues = _clues(won, ordered)
+    # The changes of role at which a node has recorded that its host was slow.
     slow = [(event, body) for event, body in ordered if isinstance(body, RoleEvent) and body.slow]
     return [_period(one, following, clues[one.term], slow) for one, following in zip_longest(won, won[1:])]
 
@@ -143,7 +148,7 @@ def _winners(leaders: Sequence[Leadership], events: Iterable[Decoded]) -> list[_
                 won.setdefault(body.term, _Won(body.term, node, event.wall_ms, None))
             case CandidacyEvent(outcome="won"):
                 won[body.term] = _Won(body.term, event.node, event.wall_ms, body.cause)
-    cause = None
+    cause = None  # The log has the cause of each election with the leadership that it has ended.
     for leader in leaders:
         won[leader.term] = _Won(leader.term, leader.node, leader.from_ms, cause, leader)
         cause = leader.ended
@@ -168,14 +173,15 @@ def _clues(won: Sequence[_Won], events: Iterable[Decoded]) -> dict[Term, list[_C
             case RoleEvent() if body.leader == leader and event.node != leader:
                 found[event.term].append(_Clue("followed", event.wall_ms, event.node))
         clue = _own_clue(each)
+        # A node's own clue belongs to the last election that it had won by then. `won_before` counts those elections.
         terms = by_node.get(event.node)
-        at = bisect_right(terms, event.wall_ms, key=lambda one: one.at_ms) if terms and clue else 0
+        won_before = bisect_right(terms, event.wall_ms, key=lambda one: one.at_ms) if terms and clue else 0
         if isinstance(body, HookEvent) and _completes_stop(body):
             found[body.term].append(_Clue("gave up", event.wall_ms, "job stopped", Ending.STOPPED))
         elif clue and isinstance(body, JobEvent):  # The node may win the next term within the same millisecond.
             found[event.term].append(clue)
-        elif terms and clue and at:
-            found[terms[at - 1].term].append(clue)
+        elif terms and clue and won_before:
+            found[terms[won_before - 1].term].append(clue)
     return found
 
 
@@ -236,7 +242,8 @@ def _period(
     to_ms = int(max(won.at_ms, min(end.at_ms, until)))
     period = LeaderPeriod(won.term, won.node, won.at_ms, to_ms, end.text, won.log)
     has_stopped = end.kind == "ended" and any(clue.kind == "stops" and clue.at_ms <= end.at_ms for clue in clues)
-    return JudgedPeriod(_with_slow_nodes(period, end, following, slow), Ending.SHUTDOWN if has_stopped else end.ending)
+    ending = Ending.SHUTDOWN if has_stopped else end.ending
+    return JudgedPeriod(_with_slow_nodes(period, end, following, slow), ending)
 
 
 def _with_slow_nodes(
@@ -267,6 +274,7 @@ def _end(clues: Sequence[_Clue], until: float, following: _Won | None) -> _Clue 
     `clues` are ordered by time. `until` is when the next leader, `following`, was elected; infinite if there is none.
     """
     timely = [clue for clue in clues if clue.at_ms <= until + SLACK_MS]
+    # The newest and the first clue of each kind. Below, the first explanation that applies wins.
     newest = {clue.kind: clue for clue in timely}
     first = {clue.kind: clue for clue in reversed(timely)}
     found = (
@@ -290,11 +298,13 @@ def _gave_up(clues: Iterable[_Clue], newest: Mapping[str, _Clue], following: _Wo
     told = newest.get("gave up")
     if told is None or (following is not None and following.cause not in (None, Cause.TRANSFER)):
         return None
+    # `RELUCTANT` says only that the leader could not run its hooks. The hook's own failure says more.
     script = newest.get("script", _Clue("", 0, ""))
     if told.text == RELUCTANT and script.text:
         return told._replace(text=script.text)
     if told.text != STOPPING:
         return told._replace(text=told.text or _BY_CAUSE[Cause.TRANSFER])
+    # The leader has handed over because its node was stopping. The supervisor's record of the exit, if any, says why.
     for clue in clues:
         if clue.kind == "ended" and 0 <= clue.at_ms - told.at_ms < STOPPING_MS:
             return told._replace(text=clue.text)

@@ -2,6 +2,8 @@
 
 A message has the health level, where the job is and why it has moved, and then the health summary. Its input is a
 `Sight`: the result of one poll of the cluster. `notices` decides which sights get a message.
+
+A sight's `stage` is WORKS if the job works, HANDOVER during a failover, and GONE if no node answers.
 """
 
 from collections.abc import Callable, Sequence
@@ -28,7 +30,8 @@ class Messages:
 
     def next(self, sight: Sight, *, is_last_unsent: bool = False) -> str:
         """Return the message for a sight. With `is_last_unsent`, it replaces the last message, and keeps its cause."""
-        self._cause = self._why_moved(sight) or (self._cause if is_last_unsent else "")
+        unsent_cause = self._cause if is_last_unsent else ""
+        self._cause = self._why_moved(sight) or unsent_cause
         if sight.run is not None and (sight.stage is Stage.WORKS or self._before is None):
             self._before = sight
         verdict = sight.verdict
@@ -38,8 +41,10 @@ class Messages:
         if self._last_level is not Level.OK:  # The verdict may speak only of the earlier fault.
             parts.append(_faulty_nodes(sight))
         self._last_level = verdict.level
+        # If `_where` has named the job's node, leave out the statements that would only repeat that.
         news = [each for each in verdict.statements if sight.node is None or not each.startswith(JOB_IS_UP)]
-        return one_line("  ".join(filter(None, (*parts, verdict.text, joined(*news)))))
+        parts += [verdict.text, joined(*news)]
+        return one_line("  ".join(part for part in parts if part))
 
     def _why_moved(self, sight: Sight) -> str:
         """Return a sentence on why the earlier run has ended; empty if it has not, or that is not worth reporting."""
@@ -74,4 +79,5 @@ def _faulty_nodes(sight: Sight) -> str:
 def _where(sight: Sight) -> str:
     if sight.node is None:
         return ""
-    return f"The job {'runs' if sight.stage is Stage.WORKS else 'is'} on {sight.node}."
+    verb = "runs" if sight.stage is Stage.WORKS else "is"
+    return f"The job {verb} on {sight.node}."

@@ -88,14 +88,15 @@ class Sight(NamedTuple):
 
 def sight_of(statuses: Mapping[NodeId, Status | None], processes: Processes) -> Sight:
     """Judge the cluster. The fields that can have output are emptied first, so that no sentence can quote them."""
-    statuses = {name: each and _without_output(each) for name, each in statuses.items()}
+    statuses = {name: None if each is None else _without_output(each) for name, each in statuses.items()}
     verdict = judge(statuses, {name: _without_reason(each) for name, each in processes.items()})
     job = job_state(statuses)
     stage = _stage(verdict, job)
     sight = Sight(verdict, stage, faulty=_faulty(verdict, job, stage), hosts=hosts_of(statuses.values()))
     if job.run is None or stage is Stage.CRASH_LOOP:
         return sight
-    return sight._replace(node=job.node, run=(job.run.told.term, job.run.told.seq))
+    reported = job.run.told  # The run as its node has reported it.
+    return sight._replace(node=job.node, run=(reported.term, reported.seq))
 
 
 def _faulty(verdict: Verdict, job: JobState, stage: Stage) -> Faulty:
@@ -114,7 +115,9 @@ def _faulty(verdict: Verdict, job: JobState, stage: Stage) -> Faulty:
 
 
 def _without_output(status: Status) -> Status:
-    return replace(status, script=status.script and replace(status.script, output=""), follower_output="", warnings=[])
+    """Return a status without the texts that can quote a hook. Its field `script` is the node's last run of the job."""
+    run = None if status.script is None else replace(status.script, output="")
+    return replace(status, script=run, follower_output="", warnings=[])
 
 
 def _without_reason(process: ProcessState) -> ProcessState:
@@ -122,7 +125,7 @@ def _without_reason(process: ProcessState) -> ProcessState:
     return ProcessState(process.state, "its log says why" if process.state == "failed" else "")
 
 
-def _stage(verdict: Verdict, job: JobState) -> Stage:
+def _stage(verdict: Verdict, job: JobState) -> Stage:  # noqa: PLR0911 - a return for each case
     nodes = job.facts.nodes
     if not nodes.known:
         return Stage.GONE
@@ -132,13 +135,23 @@ def _stage(verdict: Verdict, job: JobState) -> Stage:
         return Stage.HANDOVER
     if job.phase in (Phase.NONE, Phase.RUNNING, Phase.DEGRADED):
         return Stage.WORKS
-    if job.phase is Phase.STOPPED or job.facts.crashes.is_loop:
-        return Stage.STOPPED if job.phase is Phase.STOPPED else Stage.CRASH_LOOP
+    if job.phase is Phase.STOPPED:
+        return Stage.STOPPED
+    if job.facts.crashes.is_loop:
+        return Stage.CRASH_LOOP
     return Stage.HANDOVER if job.cause in _HANDOVER_CAUSES and not job.is_paused else Stage.DOWN
 
 
 class Notices:
-    """Takes each sight of the cluster, and picks those to report."""
+    """Takes each sight of the cluster, and picks those to report.
+
+    The first sight is always reported. Once the last message is outdated, the next one is due at the earliest of these
+    times, and then waits for the rate limit:
+
+    * when the new state has lasted for `SETTLE_MS`;
+    * after `RESTLESS_MS`, if the state keeps changing;
+    * after `HANDOVER_MS`. This is the only limit while the sights show mere steps of a handover.
+    """
 
     def __init__(self) -> None:
         self._told: Sight | None = None

@@ -36,7 +36,7 @@ def assign_roles(names: Sequence[str], answers: Mapping[NodeId, Status | None]) 
     followers = (node for node in by_role(statuses, Role.FOLLOWER) if node not in names)
     nodes: list[NodeId | None] = []
     for name in names:
-        if name in answers or name not in ROLES:
+        if name in answers or name not in ROLES:  # A node that is itself called "leader" wins over the role.
             nodes.append(name)
         elif name == Role.FOLLOWER:
             nodes.append(next(followers, None))
@@ -60,7 +60,7 @@ def resolve_roles(config: Config, names: Sequence[str]) -> list[NodeId]:
         return list(names)
     until = monotonic() + _ELECTIONS * config.election.timeout_upper_ms / 1_000
     while True:
-        answers = ask_all(config)[1]
+        _, answers = ask_all(config)
         found = assign_roles(names, answers)
         if None not in found:
             return [node for node in found if node is not None]

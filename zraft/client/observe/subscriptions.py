@@ -3,6 +3,9 @@
 `Sources`, for ``zraft monitor``, delivers each event once, in order, and past ones first. After each connection it asks
 the node for its recent events. These include the events published before the subscription was in place. `Feed` merges
 the two.
+
+Each node has a `Subscription` with two connections: one receives its events, and `questions` sends it requests. A
+`Heard` is what has arrived on both. Each start of a node's process is a *boot*, and numbers its events (`seq`) from 1.
 """
 
 import math
@@ -106,12 +109,16 @@ class Subscriptions:
 
     def meet(self, statuses: Iterable[object]) -> None:
         """Subscribe to the members in these undecoded statuses that are new, or have changed their endpoints."""
-        for status in statuses if self._adds_joined else ():
+        if not self._adds_joined:
+            return
+        for status in statuses:
             with suppress(msgspec.ValidationError):  # From another version of zraft.
-                told = convert(status, _Members)
-                self._meet_nodes(newcomers(self.config, told.members, ()))
-                for node in self.config.nodes if told.former else ():
-                    if (moved := followed(node, told.members, told.former)) != node:
+                reported = convert(status, _Members)
+                self._meet_nodes(newcomers(self.config, reported.members, ()))
+                if not reported.former:
+                    continue
+                for node in self.config.nodes:
+                    if (moved := followed(node, reported.members, reported.former)) != node:
                         self._replace(moved)
 
     def _meet_nodes(self, nodes: Iterable[Node]) -> None:
@@ -124,6 +131,7 @@ class Subscriptions:
                 self._replace(node)
 
     def _replace(self, node: Node) -> None:
+        """Put a node's new entry into the configuration, and subscribe at its endpoints."""
         others = [each for each in self.config.nodes if each.id != node.id]
         self.config = msgspec.structs.replace(self.config, nodes=(*others, node))
         self._subscribe(node)
@@ -163,6 +171,7 @@ class _Members(msgspec.Struct):
 
     members: dict[NodeId, Endpoints] = {}
     former: dict[NodeId, tuple[Endpoints, ...]] = {}
+    """The endpoints that members have left."""
 
 
 class Delivery(NamedTuple):
@@ -218,7 +227,9 @@ class Sources(Subscriptions):
 
     def take(self, ready: list[Any], now_ms: float) -> list[News]:
         """Read the sockets in `ready`, send questions that are due, and return what is to be shown now."""
-        news = [News(heard.node, each) for heard in self.read(ready) for each in self._deliveries(heard, now_ms)]
+        news: list[News] = []
+        for heard in self.read(ready):
+            news.extend(News(heard.node, delivery) for delivery in self._deliveries(heard, now_ms))
         for node, feed in self._feeds.items():
             news.extend(News(node, delivery) for delivery in feed.expire(now_ms))
             if feed.wants_recent and node in self.nodes and self.nodes[node].questions.send(self._question):
@@ -303,7 +314,7 @@ class Feed:
         if not (self._is_whole or self._is_in_place):
             self._is_in_place = True
             self._ask(now_ms)  # The node may have answered before it knew of the subscription.
-        if self.deadline is not None:
+        if self.deadline is not None:  # The feed waits for the node's recent events.
             return deliveries
         if self._is_whole and event.seq != self._last + 1 and now_ms - self._asked_at >= ASK_EVERY_MS:
             self._ask(now_ms)
@@ -364,6 +375,7 @@ class Feed:
         events = [self._held[number] for number in numbers]
         hidden = self._count_hidden(events) if self._is_first else 0
         last = numbers[0] - 1 if self._is_first else self._last
+        # The ranges of missing numbers between neighbouring events. Those within the node's answer are no loss.
         gaps = [(before + 1, after - 1) for before, after in pairwise((last, *numbers))]
         lost = sum(end - begin + 1 for begin, end in gaps) if self._is_whole else 0
         if answered and self._is_whole:

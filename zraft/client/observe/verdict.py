@@ -3,6 +3,15 @@
 Every display of the cluster's health calls `judge`. That is a pure function of the nodes' statuses, and of the
 supervisor's view of their processes. The summary is called a `Verdict`. Each rule here checks one aspect of the cluster
 and yields a `Finding` for it, and the table in `findings` says which comes first.
+
+These terms recur:
+
+* `nodes` sorts the voters: `down` ones do not answer, `stalled` ones answer but do not help to commit, and the rest are
+  `up`. `known` has the statuses, and `spare` is how many more voters may fail, or negative without a majority.
+* `job.facts` is what the nodes have reported about the job, and `run.told` is one run as its node has reported it.
+  `explain` words a fault of the job, and returns nothing if there is none.
+* A *generation* is one life of the cluster, and a restore begins a new one. In a split brain two of them serve, the
+  *sides*.
 """
 
 import re
@@ -65,7 +74,8 @@ def judge(
     if sides := split_brain(statuses):
         return Verdict(Level.SPLIT_BRAIN, splitbrain.summary(sides), _split_brain_steps(splitbrain.advice(sides)))
     nodes = voter_count(statuses, members)
-    is_supervised = any(name in (processes or ()) for name in nodes.down)  # Else they run elsewhere.
+    # Ignore the supervisor if it knows none of the nodes that are down, since those then run on other hosts.
+    is_supervised = any(name in (processes or ()) for name in nodes.down)
     processes = processes if processes and is_supervised else {}
     job = job_among(nodes)
     leader = elected(nodes.known, len(nodes.voters.names))
@@ -81,6 +91,7 @@ def judge(
     findings.append(Finding(Kind.SLOW, Level.OK, advice=(about_slow_nodes(nodes),)))
     verdict = verdict_of(findings)
     hosts = hosts_of(statuses.values())
+    # Add host names to the names of nodes, except in a quoted line of the job's output.
     advice = tuple(each if each.startswith(LAST_OUTPUT) else with_hosts(each, hosts) for each in verdict.statements)
     return Verdict(verdict.level, with_hosts(verdict.text, hosts), advice)
 
@@ -164,7 +175,7 @@ def _without_standby(nodes: VoterCount, leader: Status) -> str:
 
 def _unseen_nodes(nodes: VoterCount, processes: Processes) -> Finding | None:
     """Find that a leader serves, although it or its majority does not answer here."""
-    found = witnesses(nodes)
+    found = witnesses(nodes)  # The statuses which show that a leader serves.
     if not found or (leader := found[0].leader) is None:
         return None
     unseen = [leader] if leader in nodes.down else [name for name in nodes.down if name not in found[0].hindered]
@@ -177,8 +188,9 @@ def _unseen_nodes(nodes: VoterCount, processes: Processes) -> Finding | None:
     text = f"Leader: {leader}, according to {listed(each.node for each in found)}. It is unreachable from here."
     lost = [name for name in nodes.answering if leader in nodes.known[name].unconnected]
     link = f"The link is broken between {leader} and {', '.join(lost)}." if lost else ""
-    at = found[0].members.get(leader)
-    advice = f"Check the load of {leader}, and the route to {at.client if at and at.client else 'its client endpoint'}."
+    endpoints = found[0].members.get(leader)
+    address = endpoints.client if endpoints and endpoints.client else "its client endpoint"
+    advice = f"Check the load of {leader}, and the route to {address}."
     return Finding(Kind.UNSEEN_NODES, Level.DEGRADED, text, (link, advice, about_links(nodes)))
 
 
@@ -192,8 +204,9 @@ def _about_stalled(nodes: VoterCount, names: Iterable[NodeId]) -> str:
         return f"{name} {why}."
     if why == StallReason.LOST_DATA:
         return f"{name} {why}. Run: zraft member replace {name}"
-    is_test = any(status.cut_off_from for status in nodes.known.values())
-    return f"{name} {for_display(why)}. Run: {'zraft cluster heal' if is_test else f'zraft status {name}'}"
+    is_test = any(status.cut_off_from for status in nodes.known.values())  # Only fault injection sets this field.
+    command = "zraft cluster heal" if is_test else f"zraft status {name}"
+    return f"{name} {for_display(why)}. Run: {command}"
 
 
 def _about_learners(nodes: VoterCount) -> str:
@@ -201,7 +214,7 @@ def _about_learners(nodes: VoterCount) -> str:
     if silent := [name for name in nodes.voters.learners if name not in nodes.known]:
         return f"The learner {silent[0]} is unreachable. Start it, or remove it. Run: zraft member remove {silent[0]}"
     about = _about_stalled(nodes, nodes.voters.learners)
-    return about and f"The learner {about}"
+    return f"The learner {about}" if about else ""
 
 
 def _wrong_addresses(nodes: VoterCount, *, has_problem: bool) -> Iterator[Finding]:
@@ -220,7 +233,8 @@ def _nodes_out(nodes: VoterCount) -> Iterator[Finding]:
     """Yield the nodes that refuse to take part (`Status.stays_out`), with the advice of the first one."""
     if out := [each for each in nodes.known.values() if each.stays_out]:
         kind = Kind.VOTER_OUT if any(each.node in nodes.voters.names for each in out) else Kind.OTHER_NODE_OUT
-        text = f"{' '.join(each.node for each in out)} {'stays' if len(out) == 1 else 'stay'} out."
+        verb = "stays" if len(out) == 1 else "stay"
+        text = f"{' '.join(each.node for each in out)} {verb} out."
         yield Finding(kind, Level.DEGRADED, text, _split_brain_steps(out[0].stays_out))
 
 
@@ -272,6 +286,7 @@ def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float
     writes = f"have been unavailable for {spoken(leaderless_s or 0)}" if is_lasting else "are unavailable"
     voters = nodes.voters
     answering = nodes.answering
+    # The sides of a partition that fault injection has made; a single group if there is none.
     groups = groups_of({name: frozenset({*answering} & {*nodes.known[name].cut_off_from}) for name in answering})
     if not answering:
         text = "No voter answers." if nodes.known else "No node answers."
@@ -346,7 +361,8 @@ def _about_down(nodes: VoterCount, processes: Processes) -> tuple[str, ...]:
     by_state: dict[str, list[NodeId]] = {}
     for name in nodes.down:
         state = processes[name].state if name in processes else ""
-        by_state.setdefault("restarting" if state in ("backoff", "running") else state, []).append(name)
+        shown_state = "restarting" if state in ("backoff", "running") else state
+        by_state.setdefault(shown_state, []).append(name)
     return tuple(_about_state(state, names, nodes, processes) for state, names in by_state.items())
 
 
@@ -364,7 +380,8 @@ def _about_state(state: str, names: list[NodeId], nodes: VoterCount, processes: 
         case "failed":
             return f"{listed(names)} cannot start: {brief(processes[names[0]].reason)}. Run: zraft cluster status"
     place = "container" if telling(hosts_of(nodes.known.values())) else "host"
-    return f"{are(names)} unreachable. Check {f'their {place}s' if names[1:] else f'its {place}'}."
+    places = f"their {place}s" if names[1:] else f"its {place}"
+    return f"{are(names)} unreachable. Check {places}."
 
 
 # -- words -------------------------------------------------------------------------------------------------------------
@@ -414,24 +431,27 @@ def _script(job: JobState) -> str:
 
 def _who_leads(leader: Status, before: NodeId | None) -> str:
     details = [spoken(leader.role_s)] if leader.role_s >= 1 else []
-    details += [f"was {before}"] if before else []
+    if before:
+        details.append(f"was {before}")
     return f"Leader: {leader.node} ({', '.join(details)})." if details else f"Leader: {leader.node}."
 
 
 def _tolerance(nodes: VoterCount) -> str:
     spare = connected_spare(nodes)
     if spare > 0:
-        return f"tolerates {spare} {'failure' if spare == 1 else 'failures'}"
+        failures = "failure" if spare == 1 else "failures"
+        return f"tolerates {spare} {failures}"
     is_whole = len(nodes.up) == len(nodes.voters.names)
     return "one failure loses quorum" if is_whole else "one more failure loses quorum"
 
 
 def _are_needed(voters: Voters) -> str:
-    if voters.outgoing:
+    if voters.outgoing:  # During a change of membership, the old and the new voters each need a majority.
         return f"majorities of {' '.join(voters.outgoing)} and of {' '.join(voters.incoming)} needed"
     return f"{voters.majority} needed"
 
 
 def _how_many(nodes: VoterCount, state: str = "up") -> str:
     count = len(nodes.voters.names)
-    return f"{len(nodes.up)} of {count} node{'' if count == 1 else 's'} {state}"
+    noun = "node" if count == 1 else "nodes"
+    return f"{len(nodes.up)} of {count} {noun} {state}"

@@ -1,4 +1,9 @@
-"""Singleton, once and semaphore for asyncio, as thin wrappers around the blocking classes."""
+"""Singleton, once and semaphore for asyncio, as thin wrappers around the blocking classes.
+
+Each wrapper keeps its blocking object in `_part`, and `perform` runs that object's steps in the calling task. A
+singleton still has a thread for its lock. That thread calls `begin`, `stop` and `interrupt` of a `_TaskRun`, which
+passes them on to the event loop.
+"""
 
 import asyncio
 import inspect
@@ -75,11 +80,12 @@ class _TaskRun(Run):
         self._loop = owner.loop
         self._stopped = asyncio.Event()
         self.tasks: list[asyncio.Task[None]] = []
-        """The task of `_serve`, and then that of `_work`."""
+        """First the supervising task, which runs `_serve`; then the task of the user's work, which runs `_work`."""
         self._is_lock_lost = False
         self._blocking: asyncio.Future[object] | None = None
         """The future of a non-async `run` callback, which executes in a separate thread."""
         self._needs_stop = True
+        """Whether `on_stop` is to be called. `Run._quit` decides that if the work ends by itself."""
 
     @property
     def is_caller(self) -> bool:
@@ -104,6 +110,7 @@ class _TaskRun(Run):
             self._post(self._cancel_again)
 
     def _cancel_again(self) -> None:
+        """Cancel the task of the work, if it exists yet; repeat that later unless it has ended."""
         for work in self.tasks[1:]:
             if work.cancel():
                 self._loop.call_later(max(self._grace_s, _CANCEL_INTERVAL_MIN_S), self._cancel_again)
@@ -198,6 +205,7 @@ class _TaskRun(Run):
             await self._call("run", lambda: blocking)
 
     async def _call_on_stop(self) -> None:
+        """Call `on_stop`; in a thread if `run` has one, since it may then block until that thread ends."""
         if self._needs_stop and (on_stop := self._callbacks.on_stop) is not None:
             await self._call("on_stop", on_stop if self._blocking is None else partial(self._stop_in_thread, on_stop))
 
@@ -221,6 +229,7 @@ class _TaskRun(Run):
 
     @property
     def _is_stopping(self) -> bool:
+        """Whether the run was told to stop, or the event loop shuts down and has cancelled the supervising task."""
         return self._stopped.is_set() or bool(self.tasks[0].cancelling())
 
     async def _call(self, what: str, callback: Callback) -> bool:
@@ -263,10 +272,11 @@ class AsyncSingleton:
         self._is_closed = False
         self._run: _TaskRun | None = None
         self._grace_s = times.grace_ms / 1_000
-        with suppress(RuntimeError):
+        with suppress(RuntimeError):  # No event loop runs.
             self._begin(asyncio.get_running_loop())
 
     def _begin(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Start a new blocking singleton for `loop`, unless one runs. It takes over the old one's `_obstacle` check."""
         if self.loop is None or self._is_closed:
             self.loop = loop
             self._is_closed = False

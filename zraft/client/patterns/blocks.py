@@ -1,18 +1,13 @@
 """Matches the end of a ``with`` block to its beginning, for context managers that threads and tasks share.
 
-Python does not tell `__exit__` which call of `__enter__` it belongs to, and the thread is no guide: FastAPI runs the
-two halves of a dependency in different threads, each with its own copy of the context. So a block is identified by:
+Python does not tell `__exit__` which `__enter__` it belongs to, and the thread is no guide: FastAPI runs the two in
+different threads. So a block is identified by its *site*, the statement, exit stack or wrapper that makes both calls;
+or else by the `contextvars` context in which it began; or else by being the only open block. If all that fails, nothing
+is released until all candidates have ended, since a guess could free what another block still uses.
 
-1. the exit callback that a ``with`` statement or an exit stack keeps, or the context manager that passes the call on;
-2. the context in which it began;
-3. being the only open block.
-
-If none of these works, nothing is released until all candidates have ended, since a guess could free what another
-block still uses.
-
-A program may release inside a block, and call `acquire` again. The end of a ``with`` statement then releases that hold
-too, if the same thread or task has acquired it. In a generator that proves nothing: its thread or task also runs other
-code while the block is open. A hold that may belong to other code is kept, with a warning.
+A program may release inside a block, which is then *vacant*, and call `acquire` again. The block's end releases that
+hold too, if the same thread or task has acquired it. In a generator that proves nothing, since its thread or task also
+runs other code meanwhile. A hold that may belong to other code is kept, with a warning.
 """
 
 import logging
@@ -50,12 +45,9 @@ class Block(Generic[Held]):
         self.taken_elsewhere: Held | None = None
         """What other code has acquired meanwhile, perhaps on behalf of this block."""
         self.process = this_process()
+        # The keeper holds the token of `_CONTEXT_PROBE`, which refers to the whole context. A statement's finalizer
+        # must not keep that alive, so there the keeper is the weak proxy of the statement's exit callback.
         self._keeper: Any = SimpleNamespace() if site is None or site.statement is None else site.statement
-        """The object that holds the token of `_CONTEXT_PROBE`.
-
-        The token refers to the whole context, which the finalizer of a ``with`` statement must not keep alive. So for
-        such a statement, the token is stored on its exit callback, to which this is a weak proxy.
-        """
         self._keeper.token = _CONTEXT_PROBE.set(None)
 
     def began_in_this_context(self) -> bool:
@@ -69,10 +61,7 @@ class Block(Generic[Held]):
 
 
 class OpenBlocks(Generic[Held]):
-    """The open ``with`` blocks of one lock, semaphore or once, and what each of them holds.
-
-    `is_held` returns whether something that was acquired has not been released yet.
-    """
+    """The open blocks of one lock, semaphore or once. `is_held` returns whether a hold has not been released yet."""
 
     def __init__(self, kind: str, name: str, is_held: Callable[[Held], bool] = bool) -> None:
         self._kind = kind
@@ -159,11 +148,8 @@ class OpenBlocks(Generic[Held]):
         return [block.held]
 
     def _settle(self, unmatched: list[list[Block[Held]]]) -> list[Held]:
-        """Close the blocks that must have ended, and return what they hold.
-
-        The candidates of an exit include those of all earlier exits. So if the first N exits have only N candidates
-        left, all of those have ended.
-        """
+        """Close the blocks that must have ended, and return what they hold."""
+        # An exit's candidates include those of earlier exits. So if N exits have N candidates left, all have ended.
         for exits in range(len(unmatched), 0, -1):
             candidates = [each for each in unmatched[exits - 1] if each in self._open]
             if len(candidates) <= exits:

@@ -1,10 +1,7 @@
 """Finds where `__enter__` or `__exit__` was called from, so that `blocks` can match the two calls of a block.
 
-This is all that locks and semaphores read of Python's frames. The caller is one of three:
-
-* A ``with`` statement, or other code that calls the method directly.
-* An `ExitStack` or `AsyncExitStack`.
-* A *wrapper*: another context manager, whose own methods pass the calls on.
+This is all that locks and semaphores read of Python's frames. The caller is a ``with`` statement or other direct code;
+an `ExitStack` or `AsyncExitStack`; or a *wrapper*: another context manager, whose own methods pass the calls on.
 """
 
 import contextlib

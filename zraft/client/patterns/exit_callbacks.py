@@ -3,10 +3,9 @@
 Before a ``with`` statement or an exit stack enters a block, it looks up the exit method, and keeps the result as the
 block's *exit callback*. Here each lookup returns a new function, which therefore identifies one block.
 
-A signal handler may raise an exception between any two instructions, so no ``try`` can protect all of `__enter__` and
-`__exit__`. But a ``with`` statement drops its callback when it is over. So when the callback has ended or is freed,
-anything that the block still holds is released. That holds only for the statement itself. Other code may drop a
-callback and go on using the lock.
+A signal handler may raise between any two instructions, so no ``try`` can protect all of `__enter__` and `__exit__`.
+But a ``with`` statement drops its callback when it is over. So when such a callback has ended or is freed, whatever its
+block still holds is released. Other code gets no such net, since it may drop a callback and go on using the lock.
 """
 
 import threading
@@ -56,10 +55,9 @@ class _Lookup:
 
 
 class _ExitCallback(msgspec.Struct, gc=False):
-    """The state of the function that one lookup returns.
+    """The state of the function that one lookup returns. With ``gc=False``, `lifetime` lasts until that is freed.
 
-    The cycle collector does not track it, so `lifetime` lasts until that function is really freed. Otherwise the
-    collector would run the finalizers before it closes an abandoned generator, whose block may still clean up.
+    Otherwise the collector would run the finalizers before it closes an abandoned generator, which may still clean up.
     """
 
     lifetime: _Lifetime
@@ -121,11 +119,7 @@ def _new_async_exit(callback: _ExitCallback) -> Callable[..., object]:
 
 
 class _ExitDescriptor:
-    """Creates an exit method at each lookup.
-
-    It lives in a base class. `mock.patch` reads the patched class's own attributes directly, but finds inherited ones
-    by a lookup, and so gets an ordinary function.
-    """
+    """Creates an exit method at each lookup. It is in a base class, so that `mock.patch` too gets one by a lookup."""
 
     def __init__(self, new_method: Callable[[_ExitCallback], Callable[..., object]]) -> None:
         self._new_method = new_method

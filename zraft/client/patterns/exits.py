@@ -34,7 +34,7 @@ def call_at_end(close: Callable[[], None]) -> None:
     atexit.register(close)
     with suppress(RuntimeError):  # The main thread has ended before, so no pool takes jobs any more.
         for pools in ("thread", "process"):
-            importlib.import_module(f"concurrent.futures.{pools}")
+            importlib.import_module(f"concurrent.futures.{pools}")  # It registers its hook now, before this one.
         threading._register_atexit(after_main_thread)  # type: ignore[attr-defined]
     if (util := sys.modules.get("multiprocessing.util")) is not None:  # Its children may skip `atexit`.
         util.Finalize(None, close, exitpriority=100)  # This precedes the end of its pools, at priority 15.

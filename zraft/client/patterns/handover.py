@@ -3,6 +3,8 @@
 The singleton's key in the lock's queue is detached from its lease, and gets the rest of the grace period as a TTL.
 Standbys of all versions wait for that key. If a step fails, the lease expires by itself. That is late enough: work is
 stopped a grace period before the lease can expire.
+
+`release_at` is written as a generator that yields its calls to the cluster. `@operation` makes it a blocking method.
 """
 
 from copy import copy
@@ -26,7 +28,7 @@ class LateHandover:
     """
 
     def __init__(self, caller: Caller, holder: Waiter, *, outlives_client: bool) -> None:
-        self._caller = copy(caller) if outlives_client else caller
+        self._caller = copy(caller) if outlives_client else caller  # A copy opens a new connection.
         self._holder = holder
         self._outlives_client = outlives_client
         self.lease = self._caller.keeper.keep(holder.lease.number, holder.lease.ttl_s, holder.lease.confirmed_ms)
@@ -39,6 +41,7 @@ class LateHandover:
         if left_ms > 0:
             # A TTL counts from the last heartbeat round. A read begins a round, so the TTL does not end early.
             yield from steps(KeyValueClient(self._caller).get)(key)
+            # If the key is still this holder's, write it again without a lease, and with a TTL.
             holds = Compare(key, "create_revision", "=", self._holder.token)
             write = encoded([holds], [Put(key, keep_value=True)], [])
             yield Call(commands.MACHINE, expiring(ceil(left_ms), write), commands.decode_transaction)

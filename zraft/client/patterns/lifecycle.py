@@ -9,6 +9,9 @@
         |
         v
      CLOSED
+
+The *callbacks* are the user's `on_start`, `on_stop` and `run`. The singleton stays in QUEUED during one blocking
+attempt to get the lock, so `advance` sees that state only when the attempt has succeeded or failed.
 """
 
 from enum import Enum, auto
@@ -123,5 +126,6 @@ class Lifecycle:
         return State.RELEASED, facts.now_ms + (self._longer_delay() if facts.has_quit else 0)
 
     def _longer_delay(self) -> int:
+        """Double the backoff, within its limits, and return it."""
         self._delay_ms = min(DELAY_MAX_MS, max(DELAY_MIN_MS, 2 * self._delay_ms))
         return self._delay_ms

@@ -29,6 +29,7 @@ class LockTimes(NamedTuple):
 
     def shortest_ttl_s(self, outage_ms: float, renewals: int) -> float:
         """Return the minimum TTL with which the work survives an outage that begins just before a keep-alive."""
+        # Each second of TTL gives `certain_ms(1)`, less the share that has passed when the next of `renewals` is due.
         return (self.grace_ms + self.margin_ms + outage_ms) / (self.certain_ms(1) - 1_000 / renewals)
 
 
@@ -39,11 +40,13 @@ def checked_times(config: Config, ttl_s: float, grace_s: float, names: tuple[str
     """
     if not all(isinstance(each, int | float) for each in (ttl_s, grace_s)):
         raise ConfigError(f"{' and '.join(names)} must be numbers, not {ttl_s!r} and {grace_s!r}")
+    # Each option with its value, for the messages.
     ttl = f"{names[0]} {ttl_s:g}"
     grace = f"{names[1]} {grace_s:g}"
     if not ttl_s <= LEASE_S_MAX or not isfinite(grace_s) or grace_s < 0:
         raise ConfigError(f"{ttl} {grace}: give seconds, at most {LEASE_S_MAX:,}")
     times = LockTimes(grace_s * 1_000, config.hooks.kill_margin_ms, config.hooks.clock_drift_max)
+    # A failover may take two election timeouts and a heartbeat.
     shortest = times.shortest_ttl_s(2 * config.election.timeout_upper_ms + config.heartbeat.interval_ms, RENEWALS)
     if not 0 < shortest <= ttl_s:
         raise ConfigError(

@@ -125,6 +125,7 @@ class Mirror:
         """Start the thread that follows the watch, once in each process."""
         with self._lock:
             if self._process != this_process():
+                # One statement, since `close` uses `_closed` as soon as `_process` is this process, and takes no lock.
                 self._closed, self._process = threading.Event(), this_process()
                 self._watch: Watch | None = None
                 own_thread("zraft-cache", self._run, self._process).start()
@@ -171,12 +172,14 @@ class Mirror:
                 break
             except ZraftError as error:
                 _log.info("the cache of %s is read again: %s", printable(self._prefix), error)
+                # A compaction is no outage, so the first attempt after it needs no pause.
                 self._closed.wait(0 if isinstance(error, Compacted) and not must_load else RETRY_S)
             halt_unless(process)
             must_load = True
         self.close()
 
     def _follow(self, process: int) -> None:
+        """Apply the watch's changes until the cache is closed. `halt_unless` stops a copy of this thread in a fork."""
         arrived = threading.Event()
         with self._kv.watch(prefix=self._prefix, start_revision=self._revision + 1, stale=True) as watch:
             self._watch, watch.on_change = watch, arrived.set

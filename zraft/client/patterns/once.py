@@ -2,6 +2,11 @@
 
 A success is recorded in a key of the store. A program that holds the lock of that name, and finds no such record, does
 the work. It then writes the record with a transaction that succeeds only while it still holds the lock.
+
+Threads and tasks share this code. So a method that waits is a `Program`: a generator that yields each call, and gets
+its result. `@operation` makes it a blocking method, and ``steps(method)`` lets one program use another. A `Waiter` is
+this program's entry in the lock's queue. A *site* is the place in the code where a ``with`` block begins or ends.
+`is_unwinding` makes a release wait only briefly, and raise nothing.
 """
 
 import sys
@@ -80,6 +85,7 @@ class Once(BlockManager):
             commands.check_entry(self._key, own_note(ONCE), limits.key_bytes_max, limits.value_bytes_max)
         if (yield from steps(KeyValueClient(self._caller).get)(self._key)) is not None:
             return True
+        # Check again with a transaction of the kind that records the success, so that a refusal comes before the work.
         return not (yield self._transaction(Nested([self._is_missing]))).succeeded
 
     @operation
@@ -108,6 +114,7 @@ class Once(BlockManager):
         return waiter is not None
 
     def _abandon_block(self, site: CallSite, attempt: Attempt) -> None:
+        """Release what a ``with`` block still holds, after an exception has interrupted its beginning or its end."""
         self._blocks.forget(site)
         self.lock._abandon(attempt)
 
@@ -120,6 +127,8 @@ class Once(BlockManager):
         return self._end_block(None, has_failed=has_failed)
 
     def _end_block(self, site: CallSite | None, *, has_failed: bool) -> Program[None]:
+        # What the blocks that have now ended hold: a waiter for the one that did the work, and None for the others. The
+        # list is empty if this exit cannot be matched to its block yet.
         ended = self._blocks.end(site)
         if not ended:
             self._may_have_failed |= has_failed
@@ -162,6 +171,7 @@ class Once(BlockManager):
                     continue
                 raise (OutcomeUnknown(f"{lost}, unless it was recorded") if may_be_written else lost) from error
             found = [entry.value for each in result.results if isinstance(each, Read) for entry in each.found.entries]
+            # If the record is this program's own, an earlier attempt has written it, and only the answer was lost.
             if result.succeeded or found == [value]:
                 return
             raise lost

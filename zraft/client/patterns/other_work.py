@@ -39,6 +39,7 @@ def leaving() -> Iterator[None]:
     task = None
     if (asyncio := sys.modules.get("asyncio")) is not None:
         with suppress(RuntimeError):  # No loop runs in this thread.
+            # Without a loop, the first call raises, and both stay None.
             loop, task = asyncio.get_running_loop(), asyncio.current_task()
     _closers.append(closer := (threading.current_thread(), loop, task))
     try:
@@ -59,6 +60,7 @@ class OtherWork:
         others: set[object] = {*program_threads()}
         for _, loop, _ in (closers := _closers.copy()):
             others.update(() if loop is None else sys.modules["asyncio"].all_tasks(loop))
+        # Each entry of `closers` has a thread and a task that have finished their work, so these do not count.
         if others.difference(finished, *closers) or any(name in sys.modules for name in _HIDDEN_SCHEDULERS):
             return True
         # A child that has ended may have left a process behind, as ``os.system("job &")`` does.

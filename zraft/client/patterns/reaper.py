@@ -2,6 +2,9 @@
 
 A standby watches the processes of its host that are ahead in the queue, since each of them may become the holder.
 Only processes with a `witness` are watched, which needs `fast_handover`.
+
+A *witness* is a file in shared memory by which a process declares that its work ends with it. Each key in the queue has
+a *note* that names its process and its witness. A process's *descriptor* becomes readable when it ends.
 """
 
 import os
@@ -49,6 +52,7 @@ class Reaper:
         self._is_closed = False
         self._bell = Bell()
         self._ahead = [
+            # The other processes that this one can observe (the same `scope`), if they have a witness on this host.
             _Ahead(entry, note.process, note.witness)
             for entry in entries
             if (note := read_note(entry.value)) and note.process and note.process.scope == own.scope

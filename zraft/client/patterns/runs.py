@@ -1,4 +1,7 @@
-"""One run of the work of a singleton, from its start to its stop."""
+"""One run of the work of a singleton, from its start to its stop.
+
+A run *quits* if its work ends by itself, and *ends* when its last callback has returned.
+"""
 
 import inspect
 import logging
@@ -127,7 +130,9 @@ class ThreadRun(Run):
         self._lock = threading.Lock()
         """The mutex that `stop` holds while it calls `on_stop`."""
         self._is_working = True
+        """Whether `on_start` has yet to return. With `run` it stays True, since that thread ends the run itself."""
         self._is_stopped = False
+        """Whether a thread has taken on the stop, so that no other calls `on_stop` for it."""
 
     @property
     def is_caller(self) -> bool:
@@ -156,6 +161,7 @@ class ThreadRun(Run):
         has_returned = self._call("on_start", self._callbacks.on_start)
         self._spawned = {*threading.enumerate()}.difference(before)
         with self._lock:
+            # `is_late` says that `on_stop` was called while `on_start` was still running.
             self._is_working, is_late = False, self._is_stopped
             if not has_returned:
                 self._quit(has_returned=False, blocks=False)

@@ -2,6 +2,11 @@
 
 Programs wait in the queue of a lock. Each takes a slot only after its predecessor has, and writes the slot's number
 into its key. So all holders are at the front of the queue, and the next waiter sees which slots are free.
+
+Threads and tasks share this code. So a method that waits is a `Program`: a generator that yields each call, and gets
+its result. `@operation` makes it a blocking method, and ``steps(method)`` lets one program use another. A *site* is the
+place in the code where a ``with`` block begins or ends. `known` are the slots that the calling thread or task has
+acquired if `is_owner`, and otherwise those of the task that has created it.
 """
 
 import logging
@@ -59,6 +64,7 @@ class _SlotWaiter(Waiter):
         """Return whether a slot is free for this program, and choose it."""
         if super().has_acquired(msgspec.structs.replace(found, entries=found.entries[:2]), now_ms):
             return True
+        # The first entry is this waiter's own. The others are ahead of it, and None stands for one without a slot yet.
         taken = [self._slot_of(each) for each in found.entries[1:]]
         self._is_next = None not in taken
         self._is_at_front = len(taken) < self._slots
@@ -79,6 +85,7 @@ class _SlotWaiter(Waiter):
         notes = [note for each in front if (note := read_note(each.value)) and note.slots == self._slots]
         if len(notes) < len(front) or all(each.slot is not None for each in notes):
             return 0.0
+        # An earlier waiter has yet to choose. Wait as long as the front of the queue has changed within `SETTLE_MS`.
         if (revisions := [each.mod_revision for each in front]) != self._seen[0]:
             self._seen = revisions, boot_ms()
         return _LOOK_S if boot_ms() < self._seen[1] + SETTLE_MS else 0.0
@@ -92,6 +99,7 @@ class _SlotWaiter(Waiter):
         return None if note is None else note.slot
 
     def _watch_ahead(self, revision: int) -> Watch:
+        """Watch the predecessor; or all removals in the queue, if any release frees a slot for this waiter."""
         if not self._is_next:
             return super()._watch_ahead(revision)
         return self._caller.watcher.watch(self.prefix, end_of_prefix(self.prefix), revision, previous=False, puts=False)
@@ -147,6 +155,7 @@ class Semaphore(BlockManager):
         self._slots = slots
         self._ttl_s = ttl_s
         self._last = Slot(caller, name, slots, ttl_s)
+        """The slot that was acquired last through this object; at first one that is not held."""
         self._has_warned = False
         self._by_process: dict[int, dict[Slot, None]] = {}
         self._wait_s = checked_wait(wait_s)
@@ -209,6 +218,7 @@ class Semaphore(BlockManager):
 
     def _release(self, known: list[Slot], is_owner: bool) -> Program[None]:
         for slot in self._releasable(known, is_owner):
+            # All values in `_held` are None, so None means that this thread has removed the slot.
             if self._held.pop(slot, False) is None:  # Otherwise another thread was faster.
                 yield from steps(self.release_slot)(slot)
                 return
@@ -235,6 +245,7 @@ class Semaphore(BlockManager):
             return None
         self._held[slot] = None
         self._last = slot
+        # Drop the caller's released slots and add the new one, in place, since `owners` keeps this list.
         own[:] = *(each for each in own if each.holder is not None), slot
         return slot
 
@@ -272,6 +283,7 @@ class Semaphore(BlockManager):
 
     def _end_block(self, site: CallSite | None, *, is_unwinding: bool) -> Program[None]:
         known, is_owner = owners.known_slots(self)
+        # The slot that the caller may have taken by `acquire`, to be released if this exit matches no open block.
         acquired = next(self._releasable(known, is_owner), None) if is_owner or not self._blocks else None
         slots = self._blocks.end(site, acquired)
         # Wait only for the last release, so that a cancellation cannot skip the others. They are applied in order.

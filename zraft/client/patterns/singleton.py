@@ -3,6 +3,10 @@
 A thread drives the state machine of `lifecycle`: it waits for a lock, starts the work, and stops it `grace_s` before
 the lease can expire. Work that ends within `grace_s` never overlaps: the lock stays that long after the stop began,
 unless nothing can be at work any more.
+
+The *holder* is this process's entry in the lock's queue while it has the lock. A `Run` is one execution of the user's
+callbacks. The state machine gets its inputs as `Facts`. A callback is *overdue* if it outlasts `grace_s`. A *late
+handover* keeps the lock after `close` has returned, until the work must have ended.
 """
 
 import threading
@@ -82,6 +86,7 @@ class Singleton:
     ) -> None:
         self._lock = StandbyLock(caller, raw(name), ttl_s, self._note_holder, fast_handover=fast_handover)
         if (limits := caller.limits) is not None:
+            # Fail now if the key of even the highest lease number, or its value, would exceed the cluster's limits.
             longest = queue_key(raw(name), (1 << 63) - 1)
             check_entry(longest, own_note(SINGLETON), limits.key_bytes_max, limits.value_bytes_max)
         self._caller = caller
@@ -91,6 +96,7 @@ class Singleton:
         self.token = 0
         self.was_standby = False
         self._is_fast = fast_handover
+        # Why the work cannot start, and whether the program has seen that.
         self._error: ZraftError | None = None
         self._was_error_read = False
         self._life = Lifecycle(times.grace_ms)
@@ -98,6 +104,7 @@ class Singleton:
         self._closing = threading.Event()
         """Set when the singleton is told to close."""
         self._woken = threading.Event()
+        """Ends the sleep of the singleton's thread, when one of its facts may have changed."""
         self._closed = threading.Event()
         """Set when `close` may return."""
         self._ended = threading.Event()
@@ -107,6 +114,7 @@ class Singleton:
         self._holder: StandbyWaiter | None = None
         self._is_in_outage = False
         self._has_named_holder = False
+        """Whether the log says for whom this standby waits. With `_is_in_outage`, it keeps lines from repeating."""
         self._other_work: OtherWork | None = None
         """Set from the start of a run until the release of its lock."""
         self._run: Run | None = None
@@ -218,6 +226,7 @@ class Singleton:
             self._ended.set()
 
     def _facts(self) -> Facts:
+        """Collect the inputs of the state machine. First close if the program has ended, and check for an obstacle."""
         if exits.has_program_ended() or not self._caller.is_open:
             self._closing.set()
         waiter = self._holder
@@ -285,11 +294,13 @@ class Singleton:
 
     def _note_holder(self, first: KeyValue, is_next: bool) -> None:
         """Record that this process waits behind the entry `first`; `is_next` says that no other is in between."""
+        # A key with a deadline is one that a closed singleton has left. Waiting only for that is not being a standby.
         self.was_standby |= not (is_next and first.deadline_ms)
         self._is_in_outage = False
         key = f"the key {printable(first.key)}"
         note = read_note(first.value)
         blocked = InvalidRequest(f"{key} blocks singleton {self._name}; delete it, or choose another name")
+        # A key with neither a lease nor a TTL never goes away by itself.
         self._note_error(blocked if is_next and not (first.lease or first.deadline_ms) else None)
         if not self._has_named_holder:
             self._has_named_holder = True
@@ -302,6 +313,7 @@ class Singleton:
         self._other_work = OtherWork()
         self._run = self._new_run(self._name, self._woken.set)
         deadlocks.held[deadlocks.identity(self._caller, self._holder.prefix[:-1])] = self._run.is_current
+        # One statement, so that another thread never finds the singleton active with the old token.
         self.token, self._active = self._holder.token, self._holder.lease
         log.info("singleton %s starts, with the token %d", self._name, self.token)
         self._run.begin()
@@ -330,6 +342,7 @@ class Singleton:
             self._run.interrupt()
 
     def _release(self) -> None:
+        """Give up the lock, if it is held: at once, or by a late handover if the work may still go on."""
         is_late = self._needs_late_handover()
         waiter = self._holder
         self._holder = None

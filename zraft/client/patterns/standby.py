@@ -2,6 +2,10 @@
 
 A *standby* is a process that waits for this lock. Each key in the queue names its process, so a standby can watch the
 processes ahead of it, and remove the keys of those that have died; see `reaper`.
+
+The value of each key is a *note* that identifies its process. A *witness* is a file in shared memory by which a process
+declares that its work ends with it. The `Reaper` is the thread that removes the keys of such processes. A `Program` is
+a generator that yields its calls to the cluster, and gets their results.
 """
 
 import re
@@ -36,6 +40,7 @@ class StandbyWaiter(Waiter):
         self.witness = witness
         self._reaper: Reaper | None = None
         self._queue: Future[Found] | None = None
+        """The read of the queue that `poll_standby` has in flight."""
         self.on_renewal: Callable[[], None] | None = None
         lease.on_renewal = self._renewed
         self.log = log

@@ -27,7 +27,11 @@ class Lane:
 
 
 def take_batch(queue: deque[Call[Any]], calls: list[Call[Any]], count_max: int) -> None:
-    """Move the next batch from `queue` to `calls`: for one machine and source, within the limits."""
+    """Move the next batch from `queue` to `calls`: for one machine and source, within the limits.
+
+    The batch ends before a call that is *held back*: one that must wait for the answer to an earlier query. Cancelled
+    calls, for which `start` returns False, are dropped.
+    """
     size = 0
     machine = queue[0].machine
     source = queue[0].source

@@ -7,6 +7,9 @@ of other threads, would wait for the handler's end.
 
 A lock decides which thread runs the loop. Other threads append to the queues of the `ClientSession` and wake the loop
 if it sleeps. If no thread runs the loop, they wake the I/O thread.
+
+Closing has three stages. `abandon` lets the calls in flight end first, and `close` does not. Both lead to
+`_is_stopping`, at which the I/O thread sends the last calls and closes the session. Then it sets `_has_ended`.
 """
 
 import os
@@ -54,6 +57,7 @@ class Connection:
         timeout_s: float,
         keyring: Keyring | None = None,
     ) -> None:
+        # For the nodes of this host, connect to their listen addresses in place of the advertised ones.
         names.shortcuts.update({} if topology is None else topology.shortcuts)
         self._keyring = keyring
         self.timeout_s = timeout_s
@@ -67,7 +71,7 @@ class Connection:
         self._session = ClientSession(patience_s, sequence_base=int.from_bytes(os.urandom(4)))
         self._loop: EventLoop | None = None
         self._alarm: Alarm | None = Alarm()
-        """None once the I/O thread has ended."""
+        """Wakes the thread that sleeps inside the event loop; None once the I/O thread has ended."""
         self._loop_lock = threading.Lock()
         """Held by the thread that runs the loop."""
         self._loop_thread: int | None = None
@@ -119,6 +123,7 @@ class Connection:
                 alarm.ring()
         elif not self._loop_lock.locked():
             self._wake()
+        # The I/O thread may have ended since `_admit`, and then would never see this call.
         if self._has_ended:
             self._session.fail_queued()
         return call
@@ -136,10 +141,10 @@ class Connection:
         if len(call.payload) > requests.BATCH_BYTES_MAX - _BATCH_OVERHEAD_BYTES:
             raise TooLarge(f"the request has {len(call.payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
         call.page_s = self.timeout_s + call.extra_s
-        call.deadline, call.process = monotonic() + call.page_s, self.process
-        if self._before_writes and call.source is None:
+        call.deadline, call.process = monotonic() + call.page_s, self.process  # An interrupt leaves both or neither.
+        if self._before_writes and call.source is None:  # A call without a source is a command.
             queries = [reference() for reference in self._before_writes.copy().values()]
-            call.waits_for = tuple(filter(None, queries))
+            call.waits_for = tuple(filter(None, queries))  # A query that was freed is None.
         if call.source is None:
             return self._session.writes
         queue = self._session.queue_of(call.machine, call.source, holds_back_writes=call.holds_back_writes)

@@ -2,6 +2,10 @@
 
 A *link* is the connection to one node. A *hello* is the request to which a node answers with the cluster's id, nodes
 and limits. A client that was given only some endpoints, the *seeds*, learns the cluster that way.
+
+Each link has a *monitor*, a second socket on which ZeroMQ reports that the connection was made or has broken. A link
+that refuses a message reads these reports itself, so the loop must then ask the link for them. To *probe* is to ask
+other nodes who leads, while the leader is silent.
 """
 
 from collections.abc import Callable, Container
@@ -150,8 +154,9 @@ class EventLoop:
         refused = self._send_hellos(now) if self._topology is None else self._send_due(now)
         has_missed = self._has_missed
         self._has_missed = False
-        for name in self._readable if has_missed else ():  # The link has read its monitor.
-            self._take_reports(name, now)
+        if has_missed:  # A link that has refused a message has read its monitor, so polling would not show the reports.
+            for name in self._readable:
+                self._take_reports(name, now)
         if refused != self._writable:
             self._writable = refused
             self._choose_sources()
@@ -177,9 +182,11 @@ class EventLoop:
                 self._probes = 0
                 self._poll_awaited()
             return
-        self._probe_at, self._probes = now + max(PROBE_EVERY_MIN_S, PROBE_EVERY * self._patience_s), self._probes + 1
+        self._probe_at = now + max(PROBE_EVERY_MIN_S, PROBE_EVERY * self._patience_s)
+        self._probes += 1
         if others := [node for node in self._links if node != silent and node not in self._asked_for_nodes]:
-            self._poll_answers_of(node := others[self._probes % len(others)])
+            node = others[self._probes % len(others)]
+            self._poll_answers_of(node)
             self._ask_for_nodes(node)
             self._take_reports(node, now)  # A link that refuses the question has read its monitor.
 
@@ -272,7 +279,7 @@ class EventLoop:
         for name in self._readable | self._writable:
             link = self._links[name]
             events = ready.get(link.socket, 0)
-            if events & OUT:
+            if events & OUT:  # The socket accepts messages again, so it has connected.
                 self._session.connected(now)
             if events & IN and self._receive(name, link, now):
                 return
@@ -398,6 +405,7 @@ class EventLoop:
         links = self._connect(topology.endpoints, topology.addressee)
         for link in self._links.values():
             link.close()
+        # A topology without endpoints is incomplete, until DNS discovery has found the nodes.
         self._topology, self._sought = (topology, None) if links else (None, topology)
         self._hello_at.clear()
         self._connector.set_cluster(topology.cluster_id, topology.newest)

@@ -3,6 +3,9 @@
 A released lease must end even if no node answers just then. Otherwise its key would stay in a lock's queue for another
 TTL after the outage, ahead of the same program's next key. So the revocation is retried until it succeeds, and is a
 closing client's last request.
+
+To *give back* a lease is to revoke it with these retries. `Renewals` decides when each lease is renewed or lost, and
+`LeaseKeeper` adds the thread, the mutex and the connection.
 """
 
 import atexit
@@ -52,7 +55,8 @@ class _ReportedRenewals(Renewals):
             why = "it was not kept alive in time" if lease.valid_until_ms <= boot_ms() else "it was ended elsewhere"
             name = self.names.get(lease)
             why = str(lease.cause or why)
-            _log.warning("%s is lost: %s", f"lock {printable(name)}" if name else f"lease {lease.number:x}", why)
+            what = f"lock {printable(name)}" if name else f"lease {lease.number:x}"
+            _log.warning("%s is lost: %s", what, why)
         super()._lose(lease)
 
 
@@ -146,7 +150,7 @@ class LeaseKeeper:
             return revoked
         with self._lock:
             self._given_back[number] = revoked
-            self._wake_at(inf)
+            self._wake_at(inf)  # This only starts the thread, which the retries need.
         self._submit(revoking(number), partial(self._revoked, number, revoked))
         return revoked
 
@@ -238,18 +242,24 @@ class LeaseKeeper:
             self._unrevoked.append(number)
             self.retry(self._revoke_again)
         if first is not None:
-            first.set_result(None) if error is None else first.set_exception(error)
+            if error is None:
+                first.set_result(None)
+            else:
+                first.set_exception(error)
 
     def _answered(self, call: Call[list[int]]) -> None:
         self._answers.append(call)
         self._woken.ring()
 
     def _run(self) -> None:
+        """Run due retries, renew the leases, and sleep. A `Wakeup` rings only once, so each sleep has a new one."""
         woken = self._woken = Wakeup()
         while not self._is_closed:
             halt_unless(self._connection.process)
             while self._retries and self._retries[0][0] <= boot_ms():
-                self._retries.popleft()[1]()
+                _, retry = self._retries.popleft()
+                retry()
+                del retry  # While the thread sleeps, it must not keep the callback's objects alive.
             with self._lock:
                 at = self._wakes_ms = self._renew(boot_ms())
             with suppress(TimeoutError):
@@ -269,7 +279,9 @@ class LeaseKeeper:
 
     def _take_answer(self, call: Call[list[int]], now: float) -> None:
         error = call.exception()
-        self._renewals.answered(None if error else call.result(), now, call.header.revision if call.header else 0)
+        left_ms = None if error else call.result()
+        revision = call.header.revision if call.header else 0
+        self._renewals.answered(left_ms, now, revision)
         if isinstance(error, ClusterReplaced | AccessDenied):
             for lease in [*self._renewals.names]:
                 lease.cause = error

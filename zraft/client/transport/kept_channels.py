@@ -44,7 +44,7 @@ class Channels:
         now = monotonic()
         if (channel := self._open.get(key)) is not None:
             channel.read_reports()
-            if [*channel.replies()]:  # The node's answer was only late.
+            if [*channel.replies()]:  # Discard answers to earlier requests. They show that the node was only slow.
                 self._silent_since.pop(key, None)
             is_dead = now > self._silent_since.get(key, inf) + UNANSWERED_S
             if is_dead or channel.absent_since is not None or channel.mistake is not None:
@@ -73,12 +73,14 @@ class Channels:
     def close(self) -> None:
         """Close all connections."""
         for channel in self._open.values():
-            channel.read_reports()  # ZeroMQ's thread may wait for room to report.
+            channel.read_reports()  # Empty the socket's monitor, on which ZeroMQ's thread may be blocked.
         self._connector.close()
 
 
 def _purpose(cluster_id: int, keyring: Keyring | None) -> object:
-    return cluster_id, keyring and (keyring.own.public, keyring.servers)
+    """Return a value that is equal for connections to the same cluster with the same keys."""
+    keys = None if keyring is None else (keyring.own.public, keyring.servers)
+    return cluster_id, keys
 
 
 class Kept:
@@ -126,5 +128,6 @@ _KEPT: ContextVar[Kept | None] = ContextVar("kept", default=None)
 def channels_for(cluster_id: int, keyring: Keyring | None) -> Iterator[Channels]:
     """Provide connections for one request to the nodes: from the thread's pool, or else temporary ones."""
     kept = _KEPT.get()
-    with closing(Channels(cluster_id, keyring)) if kept is None else kept.lent(cluster_id, keyring) as channels:
+    source = closing(Channels(cluster_id, keyring)) if kept is None else kept.lent(cluster_id, keyring)
+    with source as channels:
         yield channels

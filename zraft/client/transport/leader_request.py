@@ -2,6 +2,9 @@
 
 These requests are rare. So each one is sent to all nodes at once: every node but the leader refuses it, and a new
 leader is found even if no node has named it yet.
+
+A *link* is the connection to one node. A request is *unresolved* while it may still have an effect: it was sent, and
+not refused. A *hello* asks a node for the list of all nodes.
 """
 
 import logging
@@ -80,6 +83,7 @@ class LeaderClient:
         self._answered: NodeId = ""
         """The link on which the last answer has arrived. It need not lead to the node of its name."""
         self._stays = False
+        """Whether `stay` has tied this client to one node."""
         self._connect(topology.endpoints)
 
     def close(self) -> None:
@@ -136,12 +140,14 @@ class LeaderClient:
                 if reply is None:
                     continue
                 self._answered = name
-                if reply.outcome != Outcome.REFUSED:
+                if reply.outcome != Outcome.REFUSED:  # The only refusal that `_receive` returns is a progress report.
                     return reply
                 if on_progress is not None:
                     self.stay()
                     until = on_progress()
                     break
+            # `check_cluster` raises errors which say that nothing happened. That would be wrong for an unresolved
+            # change.
             if not (changes and any(link.unresolved for link in self._links.values())):
                 check_cluster(self._links.values())
         if changes and (reply := self._await_retries()) is not None:
@@ -174,6 +180,7 @@ class LeaderClient:
         self._connect(read_endpoints(hello))
 
     def _send(self, link: _Link, make_request: Callable[[int], requests.Request], now: float) -> None:
+        """Send the request on a link if that is possible and useful, and set when the link is due again."""
         if link.unresolved and link.is_transferring():  # A second answer would have to wait for the first.
             link.due_at = now + self._patience_s
             return

@@ -28,6 +28,7 @@ class Route:
         self.absence = ""
         """Why DNS discovery has not found the cluster; empty if it has, or is not used."""
         self._suspected_until: dict[NodeId, float] = {}
+        """For each node that has left a request unanswered: until when it is avoided."""
         self._unreachable_since: dict[NodeId, float] = {}
         """For each node that was not connected when last tried: since when."""
         self._reasons: dict[NodeId, Reason] = {}
@@ -39,6 +40,7 @@ class Route:
         self.endpoints: Mapping[NodeId, str] = {}
         """The address of each node, for error messages."""
         self._served_by: NodeId | None = None
+        """The last leader that has served a request, so that a change of leader is logged once."""
         self._led_in: dict[NodeId, int] = {}
         """The last term in which each node is known to have led."""
         self._busy: tuple[NodeId, float] | None = None
@@ -83,7 +85,8 @@ class Route:
         self._led_in[node] = term
         self._named.pop(node, None)
         if node != self._served_by:
-            _log.info("%s%s leads%s", node, self.of_cluster, f", after {self._served_by}" if self._served_by else "")
+            after = f", after {self._served_by}" if self._served_by else ""
+            _log.info("%s%s leads%s", node, self.of_cluster, after)
             self._served_by = node
             self._logged.clear()
         if self._reasons.pop(node, None) and self._logged.pop(node, None):
@@ -148,7 +151,7 @@ class Route:
         self._forget_leader(node)
 
     def greeted(self, endpoint: str) -> None:
-        """Record that a hello was sent. The endpoint counts as silent; its answer replaces this route."""
+        """Record that a new client has asked `endpoint` for the list of nodes. It counts as silent until it answers."""
         self._reasons[endpoint] = Reason(Setback.SILENT)
         self.connected(endpoint)
 
@@ -187,7 +190,8 @@ class Route:
         """Log why requests are repeated: once, and not for each attempt."""
         if self._logged.get(node) != trouble:
             self._logged[node] = trouble
-            _log.log(level, "%s%s %s%s; trying again", node, self.of_cluster, trouble, why and f" ({one_line(why)})")
+            detail = f" ({one_line(why)})" if why else ""
+            _log.log(level, "%s%s %s%s; trying again", node, self.of_cluster, trouble, detail)
 
     def _forget_leader(self, node: NodeId) -> None:
         if self.leader == node:

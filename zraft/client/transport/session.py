@@ -18,6 +18,9 @@ more.
 A cluster that is created again with the same id gives out the same session numbers, so an old client may meet a new
 one in its session. Clients begin their sequence numbers at random. So neither gets the answers of the other, and the
 one with the lower numbers notices it and opens another session.
+
+A `PendingRequest` is one request with all its *attempts*, each sent to one node. Its count `unresolved` is the number
+of attempts that may have had an effect. If that is above 0, a failed command has an unknown outcome.
 """
 
 import logging
@@ -91,6 +94,7 @@ class ClientSession:
         """Chooses the node to ask; replaced once the nodes are known."""
         self.writes: deque[Call[Any]] = deque()
         """Commands that wait for a batch. Any thread appends; only the thread that runs the event loop removes."""
+        # The six lanes of ordinary queries, in a tuple for loops, and each under its own name.
         self._lanes = tuple(Lane() for _ in range(6))
         self._keep_alives, self._reading, self._reading_any, self._reading_stale = self._lanes[:4]
         self._before_writes, self._stale_before_writes = self._lanes[4:]
@@ -114,6 +118,7 @@ class ClientSession:
         """The id of the replicated session, once it is open."""
         self._sequence = 0
         """Sequence number of the newest batch of the session."""
+        # The requests in flight that open the session, carry a batch of commands, and close the session.
         self._opening: PendingRequest | None = None
         self._writing: PendingRequest | None = None
         self._closing: PendingRequest | None = None
@@ -164,7 +169,8 @@ class ClientSession:
             return self.route.order_for_any(now, request.avoid)
         order = self.route.order(now, request.avoid)
         if request is self._keep_alives.request and request.avoid is None:
-            order.sort(key=lambda node: node != self._renewed_by)  # A busy leader is silent to other requests only.
+            # Begin with the node that answered the last keep-alive: a busy leader is silent only to other requests.
+            order.sort(key=lambda node: node != self._renewed_by)
         return order
 
     def _lane_of(self, request: PendingRequest) -> Lane | None:
@@ -177,7 +183,8 @@ class ClientSession:
 
     def sent(self, request: PendingRequest, id: int, node: NodeId, now: float) -> None:
         """Record that an attempt was handed to ZeroMQ."""
-        request.sent(id, node, now + self._patience_s + (QUERY_WATCH_S if request is self._watching.request else 0))
+        long_poll_s = QUERY_WATCH_S if request is self._watching.request else 0
+        request.sent(id, node, now + self._patience_s + long_poll_s)
         request.sent_at = now
         self._attempts[id] = request
         self.route.connected(node)
@@ -200,7 +207,8 @@ class ClientSession:
         """Return when the session needs attention if no message arrives; None for never."""
         times = [request.wakes_at() for request in self._pending()]
         times += [queue[0].deadline for queue in self._queues if queue]
-        times += [self._replace_at] if self._watching.queue else []
+        if self._watching.queue:
+            times.append(self._replace_at)
         return min(times, default=None)
 
     def _pending(self) -> list[PendingRequest]:
@@ -326,13 +334,13 @@ class ClientSession:
 
     def _denied(self, request: PendingRequest, reply: requests.Reply) -> None:
         """Fail the calls of a request that the client's key does not allow."""
-        is_open = request is self._writing and request.unresolved > 0
+        may_be_applied = request is self._writing and request.unresolved > 0
         if request is self._opening:
             for _ in range(len(self.writes)):  # Not those that callbacks submit meanwhile.
                 self.writes.popleft().fail_queued(requests.denial(reply))
         elif request is self._writing and reply.message == FOREIGN_SESSION:  # The client's file has a new key.
             self._settle_batch(request, "", msgspec.structs.replace(reply, outcome=Outcome.SESSION_EXPIRED))
-        elif is_open:
+        elif may_be_applied:
             why = f"the command was sent and not answered, so it was applied once or never; {reply.message}"
             fail_all(request.waiting(), partial(OutcomeUnknown, why))
         else:
@@ -340,9 +348,11 @@ class ClientSession:
         self._finish(request)
 
     def _opened(self, request: PendingRequest, reply: requests.Reply, now: float) -> None:
+        """Process the answer to the request that opens the session; retry later if it has no session id."""
         if reply.outcome == Outcome.DONE and isinstance(reply.result, int):
             self._finish(request)
-            self._session, self._sequence = reply.result, self._sequence_base
+            self._session = reply.result
+            self._sequence = self._sequence_base
         elif request.current == reply.id:
             request.back_off(now)
 
@@ -368,6 +378,7 @@ class ClientSession:
                 elif not call.settle(answer, OutcomeUnknown, node):
                     call.set_exception(OutcomeUnknown(invalid_answer(reply)))
             self.writes.extendleft(reversed(deferred))
+            # The next batch may have twice as many commands as the node has taken of this one.
             taken = reply.result.index(DEFERRED) if reply.result[-1] == DEFERRED else self._batch_count_max
             self._batch_count_max = min(max(1, 2 * taken), BATCH_COUNT_MAX)
         elif reply.outcome == Outcome.INVALID:
@@ -409,11 +420,15 @@ class ClientSession:
         for id in request.attempts:
             del self._attempts[id]
         request.attempts.clear()
-        self._opening = None if request is self._opening else self._opening
-        self._writing = None if request is self._writing else self._writing
+        if request is self._opening:
+            self._opening = None
+        if request is self._writing:
+            self._writing = None
         for lane in (*self._lanes, self._watching):
-            lane.request = None if request is lane.request else lane.request
-        self._closing = None if request is self._closing else self._closing
+            if request is lane.request:
+                lane.request = None
+        if request is self._closing:
+            self._closing = None
 
     # Connections
 
@@ -583,6 +598,7 @@ class ClientSession:
             if not call.done():
                 call.set_exception(interrupted_error())
         fresh = ClientSession(self._patience_s, self._random, self._sequence_base)
+        # The new session takes over the same queue objects, since other threads may be appending to them.
         fresh.writes, fresh._watching.queue = self.writes, self._watching.queue
         for lane, old in zip(fresh._lanes, self._lanes, strict=True):
             lane.queue = old.queue

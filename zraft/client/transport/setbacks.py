@@ -68,6 +68,7 @@ def about_unreached_leader(
 ) -> str:
     """Return advice if the client reaches only followers, and not the leader that they name; otherwise ""."""
     unreached = {node for node, reason in reasons.items() if reason.setback in _UNREACHED}
+    # The leaders that the answering nodes name. Advice is given only if they agree on one.
     leaders = {named.get(node) for node in reasons.keys() - unreached} - {None}
     leader = leaders.pop() if len(leaders) == 1 else None
     if leader is None or leader not in unreached or leader not in endpoints:
@@ -81,7 +82,7 @@ def unserved_error(of_cluster: str, reasons: str, advice: str) -> Unavailable:
     """Return the error for a request that has had no effect. Without other `advice`, a majority may be missing."""
     what = f"no node{of_cluster} served the request in time ({reasons})"
     error = Unavailable(f"{what}; nothing happened; {advice or NO_MAJORITY_ADVICE}")
-    error._may_lack_majority = not advice
+    error._may_lack_majority = not advice  # Read by `may_lack_majority`.
     return error
 
 

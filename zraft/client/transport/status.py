@@ -1,6 +1,9 @@
 """Asks nodes for their status, and finds the leader and newly joined nodes in the answers.
 
 `ask_nodes` sends any other request to many nodes at once, in the same way.
+
+A *generation* is one life of the cluster, and a restore begins a new one. If statuses of several generations arrive,
+`main_side` keeps those of the one that counts. A `Misdirected` answer comes from another node than the one asked.
 """
 
 import functools
@@ -84,6 +87,7 @@ def ask_all(
         config, [node.id for node in config.nodes], log, timeout_s, is_all=True, settings=settings
     )
     answers = _statuses(first)
+    # For each node that has answered in place of another one: the node at whose address it has answered.
     met = {each.reached: name for name, each in first.items() if isinstance(each, Misdirected)}
     if moved := {node: other for node, other in met.items() if node in answers and answers[node] is None}:
         config = _exchanged(config, moved)
@@ -114,11 +118,10 @@ def _exchanged(config: Config, moved: Mapping[NodeId, NodeId]) -> Config:
     vacated = iter([node for node in moved if node not in moved.values()])
     # For each node, the node whose configured addresses it gets.
     places = {**{node: next(vacated) for node in moved.values() if node not in moved}, **moved}
-    nodes = [
-        msgspec.structs.replace(node, client=there.client, events=there.events)
-        for node in config.nodes
-        for there in [config.node(places.get(node.id, node.id))]
-    ]
+    nodes = []
+    for node in config.nodes:
+        there = config.node(places.get(node.id, node.id))
+        nodes.append(msgspec.structs.replace(node, client=there.client, events=there.events))
     return msgspec.structs.replace(config, nodes=tuple(nodes))
 
 
@@ -185,7 +188,10 @@ def grown(config: Config, statuses: Iterable[Status | None]) -> Config:
 
 
 def followed(node: Node, members: Mapping[NodeId, Endpoints], former: Mapping[NodeId, Iterable[Endpoints]]) -> Node:
-    """Return a node's configuration entry with its current endpoints, if it has moved from the configured ones."""
+    """Return a node's configuration entry with its current endpoints, if it has moved from the configured ones.
+
+    `members` has each member's present endpoints, and `former` those that it has left.
+    """
     if node.id not in members or all(each.client != node.client for each in former.get(node.id, ())):
         return node
     at = members[node.id]
@@ -299,6 +305,8 @@ def _answers(
         waiting = dict(channels)
         while waiting and (now := monotonic()) < began + timeout_s + FIRST_ANSWER_MAX_S:
             deadline = max(map(deadlines.__getitem__, waiting))
+            # After the deadline, go on only while a connection still shows activity, or a refusal of the key may
+            # follow.
             left_s = deadline - now if now < deadline else max(each.until_silent_s() for each in waiting.values())
             if not left_s and not may_be_refused(channels.values()):
                 break
@@ -361,4 +369,5 @@ def machine_texts(statuses: Iterable[Status | None]) -> list[str]:
 
 def _machine_text(name: str, machine: MachineView) -> str:
     waits = " (not enabled)" if machine.in_force is None else f" (enabled: {machine.in_force})"
-    return one_line(f"{name} version {machine.version}{'' if machine.in_force == machine.version else waits}")
+    remark = "" if machine.in_force == machine.version else waits
+    return one_line(f"{name} version {machine.version}{remark}")

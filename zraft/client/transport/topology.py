@@ -1,4 +1,8 @@
-"""The nodes, endpoints and limits of a cluster, and how a client that knows only some endpoints learns them."""
+"""The nodes, endpoints and limits of a cluster, and how a client that knows only some endpoints learns them.
+
+A *hello* is the request to which a node answers with the cluster's nodes and limits. With DNS discovery, only the peer
+port is configured, and a node's client port is the next one.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
@@ -117,9 +121,11 @@ class Topology(msgspec.Struct, frozen=True):
         known = whole.endpoints
         if node not in known:
             answers = ask(config.cluster_id, known, requests.Hello, _ASK_S, keyring=whole.keyring, is_all=True).values()
-            known = {
-                name: at for reply in answers if reply is not None for name, at in read_endpoints(reply).items()
-            } | known
+            reported: dict[NodeId, str] = {}
+            for reply in answers:
+                if reply is not None:
+                    reported |= read_endpoints(reply)
+            known = reported | known
         if node not in known:
             raise ConfigError(f"{node}: no such node; there are {', '.join(sorted(known))}")
         return msgspec.structs.replace(whole, endpoints={node: known[node]}, single_node=True)
@@ -133,6 +139,7 @@ class _Hello(msgspec.Struct, frozen=True):
     limits: dict[str, int] = {}
     discovery: str | None = None
     former: dict[NodeId, list[str]] = {}
+    """The client endpoints that each node has left."""
     refusal: str = ""
 
 
@@ -144,7 +151,7 @@ def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply, keyring
     """
     if reply.outcome != requests.Outcome.DONE:
         raise ProtocolError(f"not an answer to a hello: outcome {reply.outcome}")
-    if not cluster_id:
+    if not cluster_id:  # The node has no cluster yet.
         return _found_by_name(endpoint, reply, keyring)
     try:
         hello = convert(reply.result, _Hello)
@@ -166,6 +173,7 @@ def _found_by_name(endpoint: str, reply: requests.Reply, keyring: Keyring | None
     name = names.host_name(endpoint)
     if name is None:
         raise ProtocolError(f"it has no cluster yet{waiting_for(reply.result)}")
+    # The resolver needs the peer port, which is the one before the client port in `endpoint`.
     return Topology(
         0, {}, Limits(), keyring=keyring, resolver=resolver_at(name, int(endpoint.rpartition(":")[2]) - 1, keyring)
     )

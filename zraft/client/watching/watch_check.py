@@ -60,6 +60,7 @@ class ClusterCheck:
         """Submit the read that checks for a replaced cluster, if one is due; do not wait for it."""
         if not self.is_needed or monotonic() < self._again_at or not (self._call is None or self._call.done()):
             return
+        # Clear the flag before the read is sent, since another thread may set it again at any time.
         self.is_needed, self._again_at = False, monotonic() + AGAIN_S
         call = self._read()
         seen = self._seen

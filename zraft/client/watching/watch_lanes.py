@@ -11,6 +11,9 @@ has two queries, the *lanes*, and each watch is in one of them:
   watches go to the current lane.
 
 A watch drops the changes that it has already. So it does no harm if both lanes have an answer for it.
+
+The attribute `next` of a watch or a lane is the first revision whose changes it has not got yet. A watch that `is_full`
+is paused, because too many of its changes are unread.
 """
 
 from weakref import WeakKeyDictionary, WeakSet
@@ -69,6 +72,8 @@ class Lanes:
         if not (self.behind.is_waiting and len(self.behind)):
             self._catching_up = WeakSet(filter(_goes_on, self._catching_up))
             before = self.behind.watches()
+            # The sweep goes on from where it stands, with all watches that it has not passed. If it is empty, a new one
+            # begins.
             reached = min((each.next for each in before if each in self._catching_up), default=0)
             sweep = [each for each in self._catching_up if each.next >= reached]
             if {*sweep} != {*before} or not sweep:
@@ -86,15 +91,18 @@ class Lanes:
             self._newest = newest
             self._judge_trials(reply.id)
         elif rest is None and len(lane) and lane.next > newest and lane.next + NEAR > self._newest:
-            self._end_sweep()  # Not before: the node of the sweep may lag too.
+            # The sweep has passed its node's revision. That node may lag, so it must also be near the current lane.
+            self._end_sweep()
         return rest
 
     def _judge_trials(self, answered: int) -> None:
         """End the trials after the answer to the query `answered`; move the watches that hold others up to catch up."""
         reached = self.current.next
-        self._may_try |= reached > self._newest
+        if reached > self._newest:  # The current lane is up to date again.
+            self._may_try = True
         if not self._on_trial:
             return
+        # A watch that is up to date has passed its trial. One that has had an answer, and is still last, has failed it.
         self._on_trial = WeakKeyDictionary(
             (each, first) for each, first in self._on_trial.items() if each.next <= self._newest and _goes_on(each)
         )

@@ -1,4 +1,7 @@
-"""The connection on which the watches of a client ask one node: sends queries, and waits for replies."""
+"""The connection on which the watches of a client ask one node: sends queries, and waits for replies.
+
+The `monitor` is a second socket, on which ZeroMQ reports a broken connection; `take_reports` returns whether it has.
+"""
 
 from zraft.errors import Unavailable
 from zraft.system.clock import monotonic
@@ -58,7 +61,9 @@ class WatchLink(Channel):
         Unavailable
             The connection has broken, the node was silent for `silence_s`, or it has sent something else than a reply.
         """
-        sources: tuple[Socket | int, ...] = (self.socket, self.monitor, *[self._bell.fileno()] * hears_bell)
+        sources: tuple[Socket | int, ...] = (self.socket, self.monitor)
+        if hears_bell:
+            sources += (self._bell.fileno(),)
         while (ready := readable(sources, silence_s)) or self.is_transferring():
             if self.socket in ready:
                 if (reply := self.receive()) is None:

@@ -2,6 +2,8 @@
 
 The watches are divided into two *lanes*: those that are current, and those that catch up; see `watch_lanes`. Each lane
 has a thread, and a connection to one node (`watch_link`). If that node fails, the thread moves on to the next.
+
+The node answers a query when it has changes, or at once when a newer query *replaces* it.
 """
 
 import logging
@@ -84,6 +86,7 @@ class Watcher:
         self._deciding = threading.Lock()
         """Held by the thread that uses the lanes or `_check`."""
         self._progress_s = PROGRESS_S
+        """How long the catch-up lane now waits before it sends its query again."""
         self._check = ClusterCheck(connection, revision_call, self._end_all)
         self._catching_up: deque[Wakeup] = deque()
         """The wakeups of the `catch_up` calls that wait for a node's next answer."""
@@ -151,11 +154,14 @@ class Watcher:
         just starting finds the watcher closed, and ends by itself.
         """
         threads = self._current.thread, self._behind.thread
-        for thread in threads if threading.current_thread() not in threads else ():
+        if threading.current_thread() in threads:
+            return
+        for thread in threads:
             if thread is not None and thread.is_alive():
                 thread.join(FIRST_ANSWER_MAX_S)
 
     def _present(self) -> list[Watch]:
+        """Return the open watches. Other threads may add and remove watches meanwhile."""
         return [watch for each in self._watches.valuerefs() if (watch := each()) is not None]
 
     def _end_all(self, why: ClusterReplaced | AccessDenied) -> None:
@@ -173,11 +179,12 @@ class Watcher:
         halt_unless(self._connection.process)
         connector = Connector("watch", 0)
         link: WatchLink | None = None
-        turn = first_turn = first_node()
+        turn = first_turn = first_node()  # Counts up with each failure, and selects the node.
         while not self._is_closed:
             topology = self._connection.topology
             request = None if topology is None else self._next_request(own)
             if request is None or topology is None:
+                # Sleep until a watch needs a query. Nothing rings when the topology becomes known, so poll for that.
                 _sleep(bell, None if topology is not None else AGAIN_S)
                 continue
             if link is None:
@@ -192,7 +199,7 @@ class Watcher:
                 link = None
                 turn = turn + 1
                 own.answer_by = inf
-                if not (turn - first_turn) % len(topology.endpoints):
+                if not (turn - first_turn) % len(topology.endpoints):  # Each node has failed once more.
                     _sleep(bell, AGAIN_S)
         connector.close()
         own.bell = None  # It is closed with its last reference.
@@ -249,6 +256,8 @@ class Watcher:
         now = monotonic()
         queries = own.queries
         own.answer_by = min(own.answer_by, now + ANSWER_S) if queries.awaits_replaced else inf
+        # The catch-up lane sends its query again after a pause, to learn its progress. The current lane does so when
+        # its bell rings. Neither may while a revision arrives in parts.
         may_ask_again = own is self._behind and queries.may_be_replaced and not queries.awaits_replaced
         if may_ask_again and not (len(queries) and link.expects_reply(self._progress_s)):
             return None
