@@ -1,6 +1,8 @@
 """Small parts of the client that otherwise only tests with processes reach."""
 
 import asyncio
+import threading
+import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -14,17 +16,22 @@ from tests.cluster.statuses import status
 from zraft import AsyncClient, DistDict
 from zraft.client import proxy
 from zraft.client.admin import key_file
+from zraft.client.calls.awaiting import wait_at_most
 from zraft.client.calls.call import Call
 from zraft.client.calls.future import QuickFuture
-from zraft.client.job import restart, start, stop
-from zraft.client.observe import health, roles
+from zraft.client.job import removal, restart, start, stop
+from zraft.client.observe import drift, health, notices, roles
 from zraft.client.observe.subscriptions import Subscriptions
 from zraft.client.transport import status as statuses
+from zraft.client.transport import topology
 from zraft.client.transport.keepalive import LeaseKeeper
+from zraft.client.transport.session import ClientSession
+from zraft.client.watching.watcher import Watcher
 from zraft.config import Config
-from zraft.errors import AccessDenied, InvalidRequest, Unavailable
+from zraft.config.effective import Setting
+from zraft.errors import AccessDenied, InvalidRequest, Unavailable, ZraftError
 from zraft.machines.keys.commands import Create
-from zraft.wire.requests import Header, MachineView
+from zraft.wire.requests import QUERY_WATCHES, From, Header, MachineView
 
 cluster = pytest.fixture(fake_store)
 LEADS = {"n1": status("n1", "leader", 1, "n1")}
@@ -108,7 +115,7 @@ def test_stop_follows_a_finishing_job_also_without_a_leader(monkeypatch: pytest.
     monkeypatch.setattr(stop, "ask_all", lambda config, **_: (config, LEADS))
     monkeypatch.setattr(stop, "POLL_S", 0)
     wait = Mock(until=0.0, **{"take.return_value": None})
-    with pytest.raises(stop.ZraftError, match="the proof waits for a leader"):
+    with pytest.raises(ZraftError, match="the proof waits for a leader"):
         stop._await_proof(watched, wait, may_finish=True)
     assert [each.args[0] for each in wait.finish.take.call_args_list] == [LEADS, LEADS]
     assert stop._present_facts(watched).nodes.known == LEADS
@@ -170,3 +177,70 @@ def test_keeper_passes_on_the_answer_to_a_keep_alive() -> None:
     keeper._take_answer(answered, 5.0)
     keeper._take_answer(failed, 6.0)
     assert [each.args for each in renewals.answered.call_args_list] == [([2_000], 5.0, 7), (None, 6.0, 0)]
+
+
+def test_wait_ends_while_the_clock_is_frozen(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def waits() -> bool:
+        never = asyncio.get_running_loop().create_future()
+        await wait_at_most(never, 0.01)
+        return never.cancelled()
+
+    monkeypatch.setattr(time, "monotonic", lambda: 1.0)
+    assert asyncio.run(waits())
+
+
+def test_increment_is_repeated_after_a_conflict(connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    data = DistDict(connect())
+    monkeypatch.setattr(data, "_replace_value", write := Mock(side_effect=[None, 5]))
+    assert (data.increment("a"), write.call_count) == (1, 2)
+
+
+def test_only_a_node_that_answers_shows_that_its_job_has_ended() -> None:
+    assert removal.has_ended_script(status("n2", "follower", 1, "n1"))
+    assert not removal.has_ended_script(None)
+
+
+def test_candidate_that_does_not_lead_cannot_proclaim(connect) -> None:
+    assert not connect().election("a").proclaim(b"one")
+
+
+def test_variable_that_replaces_only_a_default_is_no_drift(monkeypatch: pytest.MonkeyPatch, watched: Config) -> None:
+    runs = Mock(Setting, beats_file=True)
+    default = Mock(Setting, is_from_file=False, beats_file=False)
+    monkeypatch.setattr(drift, "local_reports", lambda *_: {"n1": Mock(file=watched.path)})
+    monkeypatch.setattr(drift, "differences", lambda *_: [("log.level", runs, default)])
+    assert drift.file_warnings(watched, LEADS) == {"n1": []}
+
+
+def test_drift_is_added_to_the_nodes_that_answer(monkeypatch: pytest.MonkeyPatch, watched: Config) -> None:
+    monkeypatch.setattr(drift, "job_warning", lambda _: "the jobs differ")
+    found = drift.with_warnings(watched, LEADS | {"n2": None})
+    assert (found["n1"].warnings, found["n2"]) == (["the jobs differ"], None)
+
+
+def test_stopped_job_is_no_crash_loop() -> None:
+    job = Mock(phase=notices.Phase.STOPPED, **{"facts.crashes.is_loop": True})
+    assert notices._stage(Mock(), job) is notices.Stage.STOPPED
+    job.phase = notices.Phase.STARTING
+    assert notices._stage(Mock(), job) is notices.Stage.CRASH_LOOP
+
+
+def test_session_wakes_for_a_new_watched_query() -> None:
+    session = ClientSession(1.0)
+    session.queue_of(QUERY_WATCHES, From.LEADER).append(Call(QUERY_WATCHES, b"", bytes, From.LEADER))
+    assert session.wakes_at() == 0
+
+
+def test_unknown_node_is_looked_up_at_those_that_answer(monkeypatch: pytest.MonkeyPatch, watched: Config) -> None:
+    endpoint = watched.node("n3").client
+    hello = SimpleNamespace(result={"node": "n2", "nodes": {"n4": endpoint}})
+    monkeypatch.setattr(topology, "ask", lambda *_, **__: {"n1": None, "n2": hello})
+    assert topology.Topology.of_one(watched, "n4").endpoints == {"n4": endpoint}
+
+
+def test_watch_thread_does_not_wait_for_itself() -> None:
+    watcher = Watcher(Mock())
+    watcher._current.thread = threading.current_thread()
+    watcher._behind.thread = other = Mock()
+    watcher.join()
+    other.join.assert_not_called()
