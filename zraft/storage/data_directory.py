@@ -40,8 +40,8 @@ def start_from(storage: Storage, restore: Callable[[Iterable[bytes]], None], log
     if found.damage:
         log(f"{storage}/{found.damage}; {_describe_loss(found.acknowledged)}")
     with failures.as_storage_error("read", str(files)):
-        damaged = files.sift(found.base.index)
-        for name, reason in damaged.items():
+        reason_by_file = files.sift(found.base.index)
+        for name, reason in reason_by_file.items():
             log(f"{files}/{name}: damaged: {reason}; it is not used")
         newest = files.kept[-1] if files.kept else None
         if found.base.index and (newest is None or newest.last.index < found.base.index):
@@ -52,7 +52,8 @@ def start_from(storage: Storage, restore: Callable[[Iterable[bytes]], None], log
             )
         if newest is not None:
             restore(files.pieces(newest))
-            # An earlier process may have exited before it removed older ones. The log does not continue from those.
+            # Drop the snapshots that end before the log begins, since the log cannot continue from them. An earlier
+            # process may have exited before it removed them.
             files.drop_before(next(each for each in files.kept if each.last.index >= found.base.index))
     membership = None if found.membership is None else decode_membership(found.membership)
     return Recovered(
@@ -115,11 +116,13 @@ def create_from_snapshot(
         for data in _in_chunks(pieces):
             storage.receive(InstallSnapshot(snapshot.last.term, snapshot, offset, data))
             offset += len(data)
+        # The result of the last piece says whether the whole snapshot is stored and has the right SHA-256.
         if storage.take_news()[-1:] != [Stored(snapshot, snapshot.size)]:
             raise StorageError(f"{fs}: the snapshot changed while it was written, and was not used; try again")
         term = snapshot.last.term
         storage.write([Write(1, term, HardState(term), begins_after=snapshot)])
-        storage.settle()  # Without a slot, later damage to this write would look like a crash.
+        # Write a slot, which records that this write was durable. Otherwise later damage to it would look like a crash.
+        storage.settle()
     finally:
         storage.close()
 
@@ -194,9 +197,9 @@ def beside(directory: Path, suffix: str) -> Iterator[OsFileSystem]:
         if os.path.lexists(draft):
             shutil.rmtree(draft)
         try:
-            new = [each for each in (draft, *draft.absolute().parents) if not each.exists()]
+            missing_directories = [each for each in (draft, *draft.absolute().parents) if not each.exists()]
             fs.mkdir("")
-            for each in reversed(new):
+            for each in reversed(missing_directories):
                 inherit_owner(each)
             keep_owner(draft, directory)
             yield fs

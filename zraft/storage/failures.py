@@ -69,15 +69,15 @@ def advice_for_command(*, elsewhere: bool = False, has_quorum: bool = True) -> I
 
     `elsewhere` says that the command can also write to another place. Without `has_quorum`, no member can be replaced.
     """
-    command = _is_command.set(True)
-    place = _elsewhere.set(elsewhere)
-    quorum = _has_quorum.set(has_quorum)
+    command_token = _is_command.set(True)
+    elsewhere_token = _elsewhere.set(elsewhere)
+    quorum_token = _has_quorum.set(has_quorum)
     try:
         yield
     finally:
-        _has_quorum.reset(quorum)
-        _is_command.reset(command)
-        _elsewhere.reset(place)
+        _has_quorum.reset(quorum_token)
+        _is_command.reset(command_token)
+        _elsewhere.reset(elsewhere_token)
 
 
 def system_error(what: str, error: OSError, directory: str) -> StorageError:
@@ -90,8 +90,8 @@ def system_error(what: str, error: OSError, directory: str) -> StorageError:
         advice = _ADVICE_ELSEWHERE.get(number, advice)
     is_node = not _is_command.get()
     again = "start the node again" if is_node else "run the command again"
-    kind = TemporaryStorageError if is_node and number in _TEMPORARY else StorageError
-    return kind(f"cannot {what} {where}: {text}; {advice.format(again=again)}")
+    error_class = TemporaryStorageError if is_node and number in _TEMPORARY else StorageError
+    return error_class(f"cannot {what} {where}: {text}; {advice.format(again=again)}")
 
 
 def lacks_memory(error: Exception) -> bool:

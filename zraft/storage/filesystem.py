@@ -156,10 +156,12 @@ class OsFileSystem:
 
     def open(self, path: str, *, create: bool = False) -> File:
         """Open for reading and writing; with `create`, the file must not exist yet."""
-        full = self._path(path)
-        file = OsFile(os.open(full, self._access | _FLAGS | (os.O_CREAT | os.O_EXCL if create else 0), 0o600), full)
+        full_path = self._path(path)
+        file = OsFile(
+            os.open(full_path, self._access | _FLAGS | (os.O_CREAT | os.O_EXCL if create else 0), 0o600), full_path
+        )
         if create and self._locks:  # Only a data directory is locked; the directory of a backup is not.
-            inherit_owner(Path(full))
+            inherit_owner(Path(full_path))
         return file
 
     def list(self, path: str = "") -> list[str]:
@@ -214,6 +216,7 @@ class OsFileSystem:
         try:
             if not os.fstat(fd).st_size:
                 inherit_owner(Path(full))
+            # `pwrite` returns the length of our process id. Cutting there removes the rest of a longer, older one.
             os.ftruncate(fd, os.pwrite(fd, str(os.getpid()).encode(), 0))
         except OSError as error:
             os.close(fd)

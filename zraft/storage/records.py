@@ -104,14 +104,22 @@ def encode_batch(serial: int, offset: int, values: Sequence[Value]) -> bytes:
     parts: list[bytes] = []
     start = offset
     flags = FIRST
-    last = len(values) - 1
+    last_number = len(values) - 1
     for number, value in enumerate(values):
-        if number == last:
+        if number == last_number:
             flags |= LAST
         if isinstance(value, Entry):  # The hot path: packed in one call.
             data = value.data
             head = _ENTRY_REST.pack(
-                _ENTRY.size + len(data), 1, flags, 0, value.term, value.index, value.time_ms, value.kind
+                # Length, kind (1 is `Kind.ENTRY`), flags and the reserved 0; then the fields of the entry.
+                _ENTRY.size + len(data),
+                1,
+                flags,
+                0,
+                value.term,
+                value.index,
+                value.time_ms,
+                value.kind,
             )
         else:
             payload = _payload(value)
@@ -121,6 +129,7 @@ def encode_batch(serial: int, offset: int, values: Sequence[Value]) -> bytes:
         parts += (_CRC.pack(crc), head, data)
         offset += _CRC.size + len(head) + len(data)
         flags = 0
+    # Zeros up to the next sector boundary.
     parts.append(bytes(start + _padded(offset - start) - offset))
     return b"".join(parts)
 
@@ -152,6 +161,7 @@ def read_batches(segment: bytes, serial: int, offset: int = BLOCK_BYTES) -> Iter
     """Yield the complete batches from `offset` on; stop at the first place without one. Raises like `scan`."""
     records: list[Record] = []
     for record in scan(segment, serial, offset):
+        # A record must have the flag FIRST exactly if no batch is open, that is if `records` is empty.
         if bool(record.flags & FIRST) == bool(records):
             raise Damage(record.offset, "a write begins inside another" if records else "the middle of a write")
         records.append(record)

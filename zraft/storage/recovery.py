@@ -5,7 +5,12 @@ replays the records forwards. `Replay` applies the records, and `SlotReader` col
 returns what the next segment begins with. `read_log` reads the log of a directory for a command, without knowing its
 owner.
 
-The package docstring explains the terms *batch*, *segment* and *slot*.
+* A *segment* is one file of the log, and a *batch* is the records of one write. A segment is *in use* if its header and
+  its first batch are intact.
+* The *chain* is the segments that make up the log. The header of each names the segment before it.
+* A *slot* is one of two sectors after a segment's header. It describes a batch that was durable: where the batch ends,
+  and the node's term, vote and last entry after it. A log that ends before that batch is *short*: it has lost data.
+* A *snapshot mark* is a record which says that the log begins after a snapshot.
 """
 
 from collections.abc import Callable
@@ -152,11 +157,11 @@ class Replay:
         if mark.last.index < self.base.index or mark.last.term < self.base.term:
             raise Damage(record.offset, f"the snapshot goes back from {self.base} to {mark.last}")
         self.mark = mark
-        covered = mark.last.index + 1 - self.first_index
-        if covered < 1:
+        covered_count = mark.last.index + 1 - self.first_index
+        if covered_count < 1:
             return
-        if covered <= len(self.entries) and self.entries[covered - 1].id == mark.last:
-            del self.entries[:covered]
+        if covered_count <= len(self.entries) and self.entries[covered_count - 1].id == mark.last:
+            del self.entries[:covered_count]
         else:
             self.entries.clear()
         self.first_index = mark.last.index + 1
@@ -184,6 +189,7 @@ class SlotReader:
         for offset in SLOT_OFFSETS:
             sector = block[offset : offset + SECTOR_BYTES]
             slot = decode_slot(sector, serial, offset)
+            # A whole sector of zeros is not broken: that slot was never written.
             if slot is None and (sector.strip(b"\0") or len(sector) < SECTOR_BYTES):
                 broken.append(offset)
             if slot is not None and (self.newest is None or _recency(slot) >= _recency(self.newest)):
@@ -193,10 +199,10 @@ class SlotReader:
         return broken
 
     def find_unreadable(self) -> tuple[str, str] | None:
-        """Return the file that may have held a newer slot than `newest`, and its problem; None if there is none.
+        """Return the name of the file that may have held a newer slot than `newest`, and its problem as text.
 
-        This matters only if the log ends before the batch that `newest` describes. Then only the slots know what
-        followed, and the newest of them are in the segment described.
+        Return None if there is no such file. This matters only if the log ends before the batch that `newest`
+        describes. Then only the slots know what followed, and the newest slots are in the segment of that batch.
         """
         if self.newest is None:
             return None
@@ -215,13 +221,17 @@ class Found(msgspec.Struct):
     replay: Replay
     """The state that results from the records."""
     serial_max: int = 0
-    """The highest serial number there; the next segment gets a higher one."""
+    """The highest serial number in the directory; the next segment gets a higher one."""
+
+    # The segment files that are not part of the log.
     unused: list[UnusedFile] = []
     """Segments after the last one in use: preallocated, or interrupted at their first write."""
     unreadable: list[int] = []
     """Segments that were in use once and cannot be read; they are kept under another name."""
     leftover: list[int] = []
     """Segments before the last one in use that the log no longer needs."""
+
+    # The end of the log. The next segment repeats the last batch, so it needs the state before that batch.
     last: Header | None = None
     """The last segment in use; None in a blank directory."""
     last_end: int = 0
@@ -234,6 +244,8 @@ class Found(msgspec.Struct):
     """The snapshot mark before that batch."""
     next_index_before: int = 1
     """The index that the next entry had before that batch."""
+
+    # The log as a whole.
     chain: list[Header] = []
     """The segments of the log, oldest first."""
     starts: list[SegmentStart] = []
@@ -265,8 +277,8 @@ class Found(msgspec.Struct):
         The loss may be older than the last opening. Then the slot names a later entry than the log had at its batch.
         """
         slot = self.newest_slot
-        lost = slot is not None and slot.last != self.last_at_slot and self.replay.last < slot.last
-        return slot.last if slot is not None and lost else EntryId(0, 0)
+        is_lost = slot is not None and slot.last != self.last_at_slot and self.replay.last < slot.last
+        return slot.last if slot is not None and is_lost else EntryId(0, 0)
 
     @property
     def hard_state(self) -> HardState:
@@ -302,7 +314,11 @@ class Recovery:
         self._slots = SlotReader()
 
     def run(self) -> Found:
-        """Read everything; raise `StorageError` if the log is damaged or has another owner."""
+        """Read everything; raise `StorageError` if the log is damaged or has another owner.
+
+        The steps are: read all headers and slots; find the last segment in use; follow the chain back from it; replay
+        the chain; check that the slots of a short log can tell what is lost.
+        """
         names = self._fs.list()
         serials = sorted(serial for name in names if (serial := serial_of(name)) is not None)
         for serial in serials:
@@ -321,8 +337,8 @@ class Recovery:
         linked = {header.serial for header in found.chain}
         found.leftover = [serial for serial in serials if serial < found.last.serial and serial not in linked]
         self._replay(found)
-        if found.is_short and (unreadable := self._slots.find_unreadable()) is not None:
-            raise self._damaged(unreadable[0], Damage(0, unreadable[1]))
+        if found.is_short and (file_and_problem := self._slots.find_unreadable()) is not None:
+            raise self._damaged(file_and_problem[0], Damage(0, file_and_problem[1]))
         return found
 
     def _read_header(self, serial: int) -> Header | None:
@@ -349,6 +365,7 @@ class Recovery:
                 )
         if header.serial > serial:
             raise self._damaged(name, Damage(0, f"segment {header.serial} under a wrong name"))
+        # A lower number in the header means a recycled file, which was renamed and has not been written since.
         return header if header.serial == serial else None
 
     def _refuse_foreign(self, names: list[str]) -> None:
@@ -370,17 +387,20 @@ class Recovery:
             data = self._read(name)
             header = self._headers[serial]
             try:
-                first = next(read_batches(data, serial), None)
+                first_write = next(read_batches(data, serial), None)
             except Damage as damage:
                 raise self._damaged(name, damage) from None
-            if header is not None and first is not None:
+            if header is not None and first_write is not None:
                 found.last = header
                 return
-            later = find_later_batch(data, serial, BLOCK_BYTES)
-            if later is not None:
-                where = 0 if header is None else BLOCK_BYTES
-                raise self._damaged(name, Damage(where, f"unreadable, though a later write at {later} is intact"))
+            later_offset = find_later_batch(data, serial, BLOCK_BYTES)
+            if later_offset is not None:
+                damaged_offset = 0 if header is None else BLOCK_BYTES
+                raise self._damaged(
+                    name, Damage(damaged_offset, f"unreadable, though a later write at {later_offset} is intact")
+                )
             if found.newest_slot is not None and serial <= slot_serial(found.newest_slot):
+                # The newest slot proves that the log had reached this segment.
                 found.unreadable.append(serial)
             else:
                 found.unused.append(UnusedFile(serial, len(data), is_blank(data)))
@@ -421,9 +441,9 @@ class Recovery:
             except Damage as damage:
                 raise self._damaged(name, damage) from None
         if replay.first_index > replay.base.index + 1:
-            gone = segment_name(oldest.previous_serial)
+            missing_file = segment_name(oldest.previous_serial)
             reason = f"entries {replay.base.index + 1} to {replay.first_index - 1} were in it or before it"
-            raise failures.segment_missing(str(self._fs), gone, reason, self._node)
+            raise failures.segment_missing(str(self._fs), missing_file, reason, self._node)
 
     def _replay_full(self, found: Found, header: Header, following: Header) -> None:
         """Replay a segment that is not the last: all of it was synced before the next one was begun."""
@@ -527,13 +547,14 @@ def read_log(fs: FileSystem) -> LogRead:
         It is damaged, or cannot be read.
     """
     with failures.as_storage_error("read", str(fs)):
-        there = fs.list()
-        names = [name for name in there if serial_of(name) is not None]
-        if not names and (trace := find_log_trace(there)) is not None:
+        all_names = fs.list()
+        segment_names = [name for name in all_names if serial_of(name) is not None]
+        if not segment_names and (trace := find_log_trace(all_names)) is not None:
             raise failures.log_missing(str(fs), trace, "NODE")
-        if not names:
+        if not segment_names:
             raise NotFound(f"{fs}: no log in it; name the data directory of a node (storage.directory/NODE)")
-        owner = _read_owner(fs, names)
+        # Without an intact header the owner is unknown. "NODE" then stands for its name in the error message.
+        owner = _read_owner(fs, segment_names)
         cluster_id, node = (owner.cluster_id, owner.node) if owner is not None else (0, "NODE")
         found = Recovery(fs, cluster_id, node).run()
         return LogRead(found.replay, f"{fs}/{found.damage}" if found.damage else "")

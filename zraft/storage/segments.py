@@ -3,6 +3,9 @@
 A *segment* is one file of the log. Its two *slots* describe the newest durable batch of records, so that recovery can
 tell a damaged log from one that a crash has interrupted. The package docstring describes the format, and `records`
 handles everything after the first block.
+
+A segment is named by its *serial* number. A file that the log no longer needs may be *recycled*: it is renamed to a
+future serial number and overwritten.
 """
 
 import re
@@ -135,13 +138,35 @@ def decode_header(block: bytes) -> Header | NoHeader:
     if len(sector) < SECTOR_BYTES or not sector.startswith(_MAGIC):
         return NoHeader.UNREADABLE
     fields = _HEADER_FIELDS.unpack_from(sector)
-    _, version, crc, serial, cluster_id, disk_id, previous, end, first, recycled, length, name = fields
+    (
+        _,
+        version,
+        crc,
+        serial,
+        cluster_id,
+        disk_id,
+        previous_serial,
+        previous_end,
+        first_index,
+        recycled,
+        name_bytes,
+        name,
+    ) = fields
     _CRC.pack_into(sector, _HEADER_CRC_OFFSET, 0)
     if zlib.crc32(sector) != crc:
         return NoHeader.UNREADABLE
     if version != VERSION:
         return NoHeader.VERSION  # Every version has its checksum here, or a flipped bit would pass for another version.
-    return Header(serial, cluster_id, name[:length].decode(), disk_id.hex(), previous, end, first, bool(recycled))
+    return Header(
+        serial,
+        cluster_id,
+        name[:name_bytes].decode(),
+        disk_id.hex(),
+        previous_serial,
+        previous_end,
+        first_index,
+        bool(recycled),
+    )
 
 
 # -- slots -------------------------------------------------------------------------------------------------------------
@@ -177,6 +202,7 @@ class Slot(msgspec.Struct, frozen=True):
 
 def sequence(serial: int, end: int) -> int:
     """Return the sequence number of the batch that ends at `end` of segment `serial`; it rises from batch to batch."""
+    # The high bits are the segment, and the low 32 bits count sectors. `slot_serial` and `slot_end` take them apart.
     return serial << 32 | end // SECTOR_BYTES
 
 
@@ -215,11 +241,13 @@ def decode_slot(sector: bytes, serial: int, offset: int) -> Slot | None:
     """Return the slot in the sector at `offset` of segment `serial`; None if none is intact."""
     if len(sector) < SECTOR_BYTES:
         return None
-    crc, _, number, term, last_term, last_index, voted, length, name, *committed = _SLOT_FIELDS.unpack_from(sector)
-    if crc != _slot_crc(sector, serial, offset) or not number:
+    crc, _, sequence_number, term, last_term, last_index, voted, name_bytes, name, *committed = (
+        _SLOT_FIELDS.unpack_from(sector)
+    )
+    if crc != _slot_crc(sector, serial, offset) or not sequence_number:
         return None
-    voted_for = name[:length].decode() if voted else None
-    return Slot(number, HardState(term, voted_for), EntryId(last_term, last_index), EntryId(*committed))
+    voted_for = name[:name_bytes].decode() if voted else None
+    return Slot(sequence_number, HardState(term, voted_for), EntryId(last_term, last_index), EntryId(*committed))
 
 
 def older_slot(block: bytes, serial: int) -> int:
@@ -237,6 +265,7 @@ def with_first_slot(block: bytes, slot: Slot, serial: int) -> bytes:
 
 
 def _slot_crc(sector: bytes | bytearray, serial: int, offset: int) -> int:
+    """Return the checksum of a slot. It depends on segment and offset, so an old slot in a recycled file is invalid."""
     seed = zlib.crc32(serial.to_bytes(8, "little")) + offset & 0xFFFFFFFF
     return zlib.crc32(memoryview(sector)[_CRC.size :], seed)
 
@@ -257,11 +286,11 @@ def lock_directory(fs: FileSystem) -> None:
         return
     file = fs.open(LOCK_NAME)
     try:
-        holder = file.pread(20, 0).decode("ascii", "replace").strip()
+        pid = file.pread(20, 0).decode("ascii", "replace").strip()
     finally:
         file.close()
     raise ConfigError(
-        f"data directory {fs} is in use by another process{f' (pid {holder})' if holder else ''}; stop that one, or"
+        f"data directory {fs} is in use by another process{f' (pid {pid})' if pid else ''}; stop that one, or"
         " give this node a directory of its own (storage.directory)"
     )
 
@@ -280,6 +309,9 @@ class NextSegment:
 
     `serial` must be above that of every file in the directory. `segment_bytes` must hold at least the first block
     and one batch.
+
+    `reuse` may first give it an existing file. Each `step` then fills a piece with zeros, and the last step makes the
+    name durable. `finish` does all steps that are left, and hands over the file.
     """
 
     def __init__(self, fs: FileSystem, serial: int, segment_bytes: int) -> None:
@@ -288,7 +320,7 @@ class NextSegment:
         self.size = _standard_size(segment_bytes)
         """Its final size; a reused file may be bigger."""
         self.recycled = False
-        """It is a reused file that contains more than zeros."""
+        """Whether it is a reused file that contains more than zeros."""
         self._fs = fs
         self._file: File | None = None
         """Open from the first step on."""

@@ -58,11 +58,11 @@ def encode_head(cluster_id: int, snapshot: Snapshot) -> bytes:
     membership = encode_membership(snapshot.membership)
     (term, index), size = snapshot.last, snapshot.size
     fields = (cluster_id, term, index, snapshot.time_ms, size, snapshot.sha256, len(membership))
-    head = bytearray(data_offset(snapshot.membership))
-    head[SECTOR_BYTES : SECTOR_BYTES + len(membership)] = membership
-    _HEAD.pack_into(head, 0, MAGIC, _VERSION, 0, *fields)
-    struct.pack_into("<I", head, _CRC_OFFSET, zlib.crc32(head))
-    return bytes(head)
+    buffer = bytearray(data_offset(snapshot.membership))
+    buffer[SECTOR_BYTES : SECTOR_BYTES + len(membership)] = membership
+    _HEAD.pack_into(buffer, 0, MAGIC, _VERSION, 0, *fields)
+    struct.pack_into("<I", buffer, _CRC_OFFSET, zlib.crc32(buffer))
+    return bytes(buffer)
 
 
 def read_head(file: File, *, may_have_trailer: bool = False) -> tuple[int, Snapshot]:
@@ -71,15 +71,17 @@ def read_head(file: File, *, may_have_trailer: bool = False) -> tuple[int, Snaps
     The *head* is everything before the data. A file that ``etcdctl snapshot save`` has written also has a *trailer*:
     zeros up to a whole sector, and then the SHA-256 of all earlier bytes.
     """
-    first = file.pread(SECTOR_BYTES, 0)
-    if len(first) < SECTOR_BYTES:
+    first_sector = file.pread(SECTOR_BYTES, 0)
+    if len(first_sector) < SECTOR_BYTES:
         raise ValueError("too short for a snapshot")
-    magic, version, crc, cluster_id, term, index, time_ms, size, sha256, length = _HEAD.unpack_from(first)
+    magic, version, crc, cluster_id, term, index, time_ms, size, sha256, membership_bytes = _HEAD.unpack_from(
+        first_sector
+    )
     if magic != MAGIC or version != _VERSION:
         raise ValueError(f"no snapshot of format {_VERSION}")
-    if length > _MEMBERSHIP_BYTES_MAX:
-        raise ValueError(f"a membership of {length} bytes")
-    head = bytearray(file.pread(SECTOR_BYTES + _padded(length), 0))
+    if membership_bytes > _MEMBERSHIP_BYTES_MAX:
+        raise ValueError(f"a membership of {membership_bytes} bytes")
+    head = bytearray(file.pread(SECTOR_BYTES + _padded(membership_bytes), 0))
     head[_CRC_OFFSET : _CRC_OFFSET + 4] = bytes(4)
     if zlib.crc32(head) != crc:
         raise ValueError("the checksum of its head does not match")
@@ -88,7 +90,7 @@ def read_head(file: File, *, may_have_trailer: bool = False) -> tuple[int, Snaps
     elif file.size() != len(head) + size:
         raise ValueError(f"{file.size()} bytes instead of {len(head) + size}")
     try:
-        membership = decode_membership(bytes(head[SECTOR_BYTES : SECTOR_BYTES + length]))
+        membership = decode_membership(bytes(head[SECTOR_BYTES : SECTOR_BYTES + membership_bytes]))
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise ValueError(f"an unreadable membership: {error}") from error
     return cluster_id, Snapshot(EntryId(term, index), time_ms, membership, size, sha256)
@@ -245,6 +247,9 @@ class SavedFile(msgspec.Struct, frozen=True):
 class SnapshotFiles:
     """The snapshots of one data directory. Not thread-safe.
 
+    At a start, `find` lists the files, `tidy` removes unfinished ones, and `sift` checks the data of the newest. After
+    that the disk thread calls the other methods. Their results are queued as *news*, which `take_news` returns.
+
     Attributes
     ----------
     kept : list of Snapshot
@@ -259,9 +264,9 @@ class SnapshotFiles:
         self._cluster_id = cluster_id
         self.piece_bytes = piece_bytes or PIECE_BYTES
         self._saving: tuple[SnapshotWriter, Iterator[bytes]] | None = None
-        """The node's own snapshot while it is written, and the rest of its data."""
+        """While the node's own snapshot is written: its file, and the pieces that are left to write."""
         self._arriving: tuple[Snapshot, SnapshotWriter] | None = None
-        """The leader's snapshot while it is received."""
+        """While the leader's snapshot is received: the snapshot as the leader describes it, and its file."""
         self._needed_from: Index = 0
         """Snapshots that end before this index are useless: the log begins there."""
         self._news: list[DiskNews] = []
@@ -312,6 +317,7 @@ class SnapshotFiles:
             self._damaged[file_name(self.kept.pop().last)] = damage
         damaged = self._damaged
         self._damaged = {}
+        # `base` is the index after which the log begins; with 0 the log needs no snapshot.
         if damaged and (not base or (self.kept and self.kept[-1].last.index >= base)):
             for name in damaged:
                 self._fs.rename(f"{DIRECTORY}/{name}", f"{DIRECTORY}/{name}.damaged")
@@ -330,14 +336,14 @@ class SnapshotFiles:
         """Read a piece for a follower. `take_news` returns it, or that the file is damaged."""
         message = None
         if wanted.snapshot in self.kept:
-            data = self._read(wanted)
+            piece = self._read(wanted)
             transfer = self._transfers.get(target)
             if transfer is None or transfer.snapshot != wanted.snapshot or wanted.offset == 0:
                 transfer = self._transfers[target] = _Transfer(wanted.snapshot)
-            if transfer.is_damaged(wanted.offset, data):
+            if transfer.is_damaged(wanted.offset, piece):
                 self._set_aside(wanted.snapshot)
             else:
-                message = msgspec.structs.replace(wanted, data=data)
+                message = msgspec.structs.replace(wanted, data=piece)
         self._news.append(Fetched(target, message, wanted.term))
 
     def take_news(self) -> list[DiskNews]:
@@ -358,6 +364,8 @@ class SnapshotFiles:
 
         `failure` says why there is no snapshot. For `Unsaved`, the rest of the file is removed. An exception means that
         the disk failed, and is raised.
+
+        None means that the snapshot was written.
         """
         if isinstance(failure, Exception):
             raise failure
@@ -397,6 +405,8 @@ class SnapshotFiles:
             self._drop_arriving()
             draft = Draft(snapshot.last, snapshot.time_ms, snapshot.membership)
             self._arriving = (snapshot, self._new_file(ARRIVING, draft))
+        # The piece must be of the snapshot that is arriving, and begin where its file ends. Otherwise the offset 0 in
+        # the result tells the leader to start again.
         if self._arriving is None or self._arriving[0] != snapshot or self._arriving[1].size != piece.offset:
             self._drop_arriving()
             self._news.append(Stored(snapshot, 0))
@@ -422,6 +432,7 @@ class SnapshotFiles:
 
     def close(self) -> None:
         """Close the files; the next `open` of the log removes unfinished ones."""
+        # Each item is the file of the snapshot that is being saved or received, or None if there is none.
         for file in (self._saving and self._saving[0], self._arriving and self._arriving[1]):
             if file is not None:
                 file.close()
@@ -536,6 +547,7 @@ class _Transfer:
         """
         if not data:
             return self.snapshot.size > offset
+        # Hash only the part of the piece that continues what has been hashed so far.
         if offset <= self._size < offset + len(data):
             self._digest.update(data[self._size - offset :])
             self._size = offset + len(data)

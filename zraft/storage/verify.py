@@ -4,7 +4,12 @@ It applies the same rules as `recovery`, but goes on after damage: one damaged p
 nothing, takes no lock, and holds one segment in memory at a time.
 
 `verify` returns the `Findings`. `_DirectoryCheck` goes through the files, and `RecordChecker` through their records.
-The package docstring explains the terms *batch*, *segment* and *slot*.
+
+* A *segment* is one file of the log, and a *batch* is the records of one write.
+* The *chain* is the segments that make up the log. The header of each names the segment before it.
+* A *slot* is one of two sectors after a segment's header. It describes a batch that was durable: where the batch ends,
+  and the node's term, vote and last entry after it. A log that ends before that batch has lost data.
+* A *snapshot mark* is a record which says that the log begins after a snapshot.
 """
 
 from array import array
@@ -184,6 +189,11 @@ class _DirectoryCheck:
         """The last entry after the batch that the newest slot describes; None if the log does not reach that batch."""
 
     def run(self) -> Findings:
+        """Check the directory, and return the findings.
+
+        The steps are: read all headers and slots; find the chain; check its segments, oldest first; check that nothing
+        is missing before or after them; check the snapshots; list the segments outside the chain.
+        """
         for segment in self._segments.values():
             self._inspect(segment)
         self._found.acknowledged = self._slots.newest
@@ -232,8 +242,8 @@ class _DirectoryCheck:
         segment.broken = self._slots.read(data[:BLOCK_BYTES], segment.serial)
         # As in recovery: header and first batch are one write. If either is missing, the segment is unused, unless
         # batches follow.
-        begun = segment.header is not None and _has_first_batch(data, segment.serial)
-        segment.is_used = begun or find_later_batch(data, segment.serial, BLOCK_BYTES) is not None
+        has_first_write = segment.header is not None and _has_first_batch(data, segment.serial)
+        segment.is_used = has_first_write or find_later_batch(data, segment.serial, BLOCK_BYTES) is not None
 
     def _identify(self) -> None:
         """Set the owner of the directory from the newest intact header."""
@@ -253,7 +263,7 @@ class _DirectoryCheck:
                 )
 
     def _chain(self) -> list[_Segment]:
-        """Return the segments of the log, oldest first. An unreadable header is assumed to name the next lower one."""
+        """Return the segments of the log, oldest first, by going back from the last segment in use."""
         used = [segment for segment in self._segments.values() if segment.is_used]
         if not used:
             newest = max(self._segments.values(), key=lambda segment: segment.serial)
@@ -275,35 +285,46 @@ class _DirectoryCheck:
         """Return the segment before this one in the chain; None if the chain begins here."""
         header = segment.header
         if header is None:
-            lower = [serial for serial, each in self._segments.items() if serial < segment.serial and each.is_used]
-            return self._segments[lower[-1]] if lower else None
+            # Without a header, the previous segment is unknown. Assume that it is the segment in use with the next
+            # lower serial number, so that the older segments are checked too.
+            lower_serials = [
+                serial for serial, each in self._segments.items() if serial < segment.serial and each.is_used
+            ]
+            return self._segments[lower_serials[-1]] if lower_serials else None
         if header.previous_serial >= segment.serial:
             self._found.add_damage(segment.name, 0, "the chain of segments is circular")
             return None
         return self._segments.get(header.previous_serial)
 
     def _check_segment(self, segment: _Segment, following: _Segment | None, *, first: bool) -> None:
-        """Check all batches of a segment of the log."""
+        """Check the header, slots and batches of a segment of the log.
+
+        `following` is the next segment of the chain; None for the last. `first` says that this is the oldest one.
+        """
         found = self._found
         checker = self._checker
         data = self._read(segment.name)
-        shown = SegmentFound(segment.name, segment.serial, segment.size, "in use", end=BLOCK_BYTES)
-        found.segments.append(shown)
+        summary = SegmentFound(segment.name, segment.serial, segment.size, "in use", end=BLOCK_BYTES)
+        found.segments.append(summary)
         self._check_header(segment, following, first=first)
         if segment.header is not None:
-            shown.first_index = segment.header.first_index
+            summary.first_index = segment.header.first_index
         self._check_slots(segment)
-        end = None if following is None or following.header is None else following.header.previous_end
-        self._check_batches(segment, data if end is None else data[:end], shown)
-        if end is not None and shown.end != end:
-            found.add_damage(segment.name, shown.end, f"no intact write here, though the segment was good up to {end}")
+        # The header of the next segment says where this one ends. Later bytes do not count.
+        expected_end = None if following is None or following.header is None else following.header.previous_end
+        self._check_batches(segment, data if expected_end is None else data[:expected_end], summary)
+        if expected_end is not None and summary.end != expected_end:
+            found.add_damage(
+                segment.name, summary.end, f"no intact write here, though the segment was good up to {expected_end}"
+            )
             checker.has_gap = True
-        tail = data[shown.end :].rstrip(b"\0")
+        tail = data[summary.end :].rstrip(b"\0")
+        # In a recycled file, the bytes after the last batch are old content, and not an incomplete write.
         if following is None and tail and not (segment.header is not None and segment.header.recycled):
             what = (
                 f"{len(tail)} bytes of an incomplete write, probably interrupted by a crash; the next start drops them"
             )
-            found.add_note(segment.name, shown.end, what)
+            found.add_note(segment.name, summary.end, what)
 
     def _check_header(self, segment: _Segment, following: _Segment | None, *, first: bool) -> None:
         """Check that the segment begins where the one before it ends."""
@@ -321,6 +342,7 @@ class _DirectoryCheck:
             what = f"begins at entry {header.first_index}, though {due} is due"
             if checker.has_gap and header.first_index > due:
                 what = f"entries {due} to {header.first_index - 1} are missing before this segment"
+            # After a gap, a lower index is no new damage: the unreadable records may have truncated the log.
             if not checker.has_gap or header.first_index > due:
                 self._found.add_damage(segment.name, 0, what)
             checker.continue_at(header.first_index)
@@ -338,28 +360,34 @@ class _DirectoryCheck:
                 self._found.add_damage(segment.name, offset, what)
 
     def _check_batches(self, segment: _Segment, data: bytes, shown: SegmentFound) -> None:
-        """Check every complete batch, also those after damage."""
+        """Check every complete batch, and count it in `shown`.
+
+        Each round of the loop reads batches until there is no intact one, and then searches for a later batch to go on
+        from.
+        """
         offset: int | None = BLOCK_BYTES
         while offset is not None:
-            at = offset
+            stopped_at = offset
             is_reported = False
             try:
                 for batch in read_batches(data, segment.serial, offset):
                     self._check_batch(segment, batch, shown)
-                    at = batch.end
+                    stopped_at = batch.end
             except Damage as damage:
                 self._found.add_damage(segment.name, damage.offset, damage.reason)
                 self._checker.has_gap = True
                 is_reported = True
-                at = max(at, damage.offset // SECTOR_BYTES * SECTOR_BYTES)
-            offset = find_later_batch(data, segment.serial, at)
+                stopped_at = max(stopped_at, damage.offset // SECTOR_BYTES * SECTOR_BYTES)
+            offset = find_later_batch(data, segment.serial, stopped_at)
             if offset is not None:
                 self._checker.has_gap = True
             if offset is not None and not is_reported:
                 what = f"no intact write here, though a later one at {offset} is intact"
-                self._found.add_damage(segment.name, at, what)
+                self._found.add_damage(segment.name, stopped_at, what)
 
     def _check_batch(self, segment: _Segment, batch: RecordBatch, shown: SegmentFound) -> None:
+        """Check the records of a batch, count it in `shown`, and note whether the log has reached the newest slot."""
+
         def report(offset: int, what: str) -> None:
             self._found.add_damage(segment.name, offset, what)
 
@@ -377,31 +405,34 @@ class _DirectoryCheck:
         checker = self._checker
         header = oldest.header
         if checker.log_start > checker.base.index + 1:
-            gone = (
-                segment_name(header.previous_serial) if header is not None and header.previous_serial else oldest.name
-            )
+            if header is not None and header.previous_serial:
+                missing_file = segment_name(header.previous_serial)
+            else:
+                missing_file = oldest.name
             what = f"missing: entries {checker.base.index + 1} to {checker.log_start - 1} were in it or before it"
-            self._found.add_damage(gone, None, what)
+            self._found.add_damage(missing_file, None, what)
 
     def _check_end(self, chain: list[_Segment]) -> None:
         """Compare the end of the log with the term, and with what the newest slot says was acknowledged."""
         found = self._found
-        newest = chain[-1].name if chain else segment_name(max(self._segments))
+        newest_file = chain[-1].name if chain else segment_name(max(self._segments))
         if found.last.term > found.hard_state.term:
             what = f"an entry of term {found.last.term}, though the hard_state is of {found.hard_state.term}"
-            found.add_damage(newest, None, what)
+            found.add_damage(newest_file, None, what)
         slot = found.acknowledged
-        reached = self._last_at_slot
+        last_at_slot = self._last_at_slot
         if slot is None:
             return
-        unreadable = self._slots.find_unreadable() if reached is None else None
-        if unreadable is not None:
-            found.add_damage(unreadable[0], 0, unreadable[1])
-        elif reached is None:
+        # If the log ends too early, only the slots know what is lost. First report a file whose slots are unreadable.
+        file_and_problem = self._slots.find_unreadable() if last_at_slot is None else None
+        if file_and_problem is not None:
+            found.add_damage(file_and_problem[0], 0, file_and_problem[1])
+        elif last_at_slot is None:
             upto = f"offset {slot_end(slot)} of {segment_name(slot_serial(slot))}"
             vote = f"a vote for {slot.hard_state.voted_for}" if slot.hard_state.voted_for else "no vote"
+            # The last argument is the advice. Without any segment in use it is None, the advice for a damaged log.
             found.add_damage(
-                newest,
+                newest_file,
                 found.segments[-1].end if chain else BLOCK_BYTES,
                 f"the log ends here, though it once went on to {upto}: to entry {_format_id(slot.last)}, in term"
                 f" {slot.hard_state.term} with {vote}",
@@ -410,9 +441,10 @@ class _DirectoryCheck:
                 else "start the node: a leader sends the lost entries,"
                 " and until then the node votes for no candidate that lacks them; or put back an intact copy",
             )
-        elif reached != slot.last and found.last < slot.last:
+        elif last_at_slot != slot.last and found.last < slot.last:
+            # The log is intact, but the slot names a later entry: it remembers a loss from before the last start.
             what = f"entries up to {_format_id(slot.last)} were lost; a leader has not sent them again yet"
-            found.add_note(newest, None, what)
+            found.add_note(newest_file, None, what)
 
     def _list_others(self, chain: list[_Segment]) -> None:
         """List the segment files that are not part of the log."""
@@ -449,6 +481,11 @@ class RecordChecker:
 
     After a problem it continues from the next record. So one damaged place is reported once, and what follows is
     checked too.
+
+    `has_gap` and `accepts_any_index` keep unreadable bytes from being reported again as a wrong index. Only
+    `_DirectoryCheck` sets them to True, when it skips such bytes. They are reset as soon as the position in the log is
+    known again: by this class at the next entry or in `continue_at`, and by `_DirectoryCheck` at a segment header that
+    has the expected index.
     """
 
     def __init__(self) -> None:
@@ -460,13 +497,13 @@ class RecordChecker:
         self.log_start: Index = 1
         """Where the log begins, gaps or not."""
         self.has_gap = False
-        """Records before the next one could not be read, so the next entry may have a higher index than expected."""
+        """Whether unreadable records were skipped, so that the next entry may have another index than expected."""
         self.accepts_any_index = False
-        """It is also unknown where the log begins, so the next entry may have any index."""
+        """Whether the oldest segment's header is unreadable, so that the next entry defines where the log begins."""
         self._terms = array("Q")
         """The terms of the log's entries; eight bytes each, so that a long log fits into memory."""
         self._times = array("Q")
-        """Their cluster times."""
+        """The cluster times of the same entries."""
 
     @property
     def next_index(self) -> Index:
@@ -503,12 +540,12 @@ class RecordChecker:
             self._check_mark(record.offset, value, report)
 
     def _check_entry(self, offset: int, entry: Entry, report: Report) -> None:
-        due = self.next_index
-        if entry.index != due:
+        expected_index = self.next_index
+        if entry.index != expected_index:
             if not self.has_gap:
-                report(offset, f"entry {entry.index} where entry {due} is due")
-            elif entry.index > due and not self.accepts_any_index:
-                report(offset, f"entries {due} to {entry.index - 1} are missing before this one")
+                report(offset, f"entry {entry.index} where entry {expected_index} is due")
+            elif entry.index > expected_index and not self.accepts_any_index:
+                report(offset, f"entries {expected_index} to {entry.index - 1} are missing before this one")
             if self.accepts_any_index:
                 self.log_start = entry.index
             self.continue_at(entry.index)
@@ -536,10 +573,11 @@ class RecordChecker:
         if not self.has_gap and not self.base.index < index <= self.next_index:
             report(offset, f"truncation from {index} of a log from {self.base.index + 1} to {self.next_index - 1}")
         self.log_start, self.first_index = min(self.log_start, index), min(self.first_index, index)
-        kept = max(0, index - self.first_index)
-        del self._terms[kept:], self._times[kept:]
+        kept_count = max(0, index - self.first_index)
+        del self._terms[kept_count:], self._times[kept_count:]
 
     def _check_mark(self, offset: int, mark: SnapshotMark, report: Report) -> None:
+        """Apply a snapshot mark. Later entries stay only if the log has the marked entry (paper §7)."""
         if mark.last.index < self.base.index or mark.last.term < self.base.term:
             report(offset, f"the snapshot goes back from {_format_id(self.base)} to {_format_id(mark.last)}")
         try:
@@ -548,11 +586,11 @@ class RecordChecker:
             report(offset, "a snapshot_mark whose membership cannot be read")
         self.base = mark.last
         self.log_start = max(self.log_start, mark.last.index + 1)
-        covered = mark.last.index + 1 - self.first_index
-        if covered < 1:
+        covered_count = mark.last.index + 1 - self.first_index
+        if covered_count < 1:
             return
-        if covered <= len(self._terms) and self._terms[covered - 1] == mark.last.term:
-            del self._terms[:covered], self._times[:covered]
+        if covered_count <= len(self._terms) and self._terms[covered_count - 1] == mark.last.term:
+            del self._terms[:covered_count], self._times[:covered_count]
             self.first_index = mark.last.index + 1
         else:
             self.continue_at(mark.last.index + 1)
@@ -601,13 +639,13 @@ def _check_snapshots(fs: FileSystem, found: Findings, names: list[str]) -> None:
 
 def _check_snapshot(fs: FileSystem, found: Findings, path: str, name: str) -> None:
     """Read one snapshot file, and add it and any damage to `found`."""
-    shown = SnapshotFound(path, 0)
-    found.snapshots.append(shown)
+    summary = SnapshotFound(path, 0)
+    found.snapshots.append(summary)
     advice = "the next start sets it aside and uses an older snapshot, if one is intact"
     try:
         file = fs.open(path)
         try:
-            shown.size = file.size()
+            summary.size = file.size()
             cluster_id, snapshot = snapshots.examine(file)
         finally:
             file.close()
@@ -617,11 +655,11 @@ def _check_snapshot(fs: FileSystem, found: Findings, path: str, name: str) -> No
         what = f"cannot be read: {error.strerror or error}" if isinstance(error, OSError) else str(error)
         found.add_damage(path, None, what, advice)
         return
-    shown.last = snapshot.last
+    summary.last = snapshot.last
     if found.cluster_id is not None and cluster_id != found.cluster_id:
         found.add_damage(path, None, f"a snapshot of cluster {cluster_id:016x}", "move it away")
     elif file_name(snapshot.last) != name:
         what = f"the snapshot at entry {_format_id(snapshot.last)} under a wrong name"
         found.add_damage(path, None, what, advice)
     else:
-        shown.intact = True
+        summary.intact = True

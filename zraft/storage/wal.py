@@ -1,8 +1,14 @@
 """The write-ahead log of a node: opened once, then one write and one sync for each batch.
 
 `Storage` writes batches and manages the files. `SlotWriter` records in the slots what is durable. `Tail` remembers the
-end of the log, since a writer keeps no entries in memory. The package docstring explains the terms *batch*, *segment*
-and *slot*.
+end of the log, since a writer keeps no entries in memory.
+
+* A *segment* is one file of the log, and a *batch* is the records of one write.
+* A *slot* is one of two sectors after a segment's header. It describes a batch that is already durable, so that
+  recovery can tell lost data from a write that a crash has interrupted. So a slot is written with the next batch.
+* To *settle* is to write that slot alone, because no next batch has come.
+* To *announce* a new segment is to write a slot for it into the segment before, as proof that the new one exists.
+* A *snapshot mark* is a record which says that the log begins after a snapshot.
 """
 
 from bisect import bisect_right
@@ -42,6 +48,7 @@ from zraft.storage.write_queue import DiskNews, Draft, Unsaved
 
 Result = TypeVar("Result")
 _NONE = EntryId(0, 0)
+"""Stands for no entry."""
 
 
 class Storage:
@@ -162,6 +169,7 @@ class Storage:
             self.segments[-1] = SegmentStart(self._serial, batch.lowest_index)
         if batch.mark is not self._mark:
             self._mark = batch.mark
+            # The newest mark is that of the last write with a snapshot.
             self._begin_after(next(each.begins_after for each in reversed(writes) if each.begins_after is not None))
         if any(each.lost for each in writes):
             self.settle()  # Only a slot records that acknowledged entries were lost.
@@ -263,21 +271,27 @@ class Storage:
         self._failure = self._failure or StorageError(f"{self._fs}: closed")
 
     def _start(self, found: Found) -> None:
-        """Begin a segment that repeats the last batch found, and remove what is no longer needed."""
-        state = found.replay
+        """Begin a segment that repeats the last batch found, and remove what is no longer needed.
+
+        The new segment reuses the biggest unused file, if there is one. Only when its first batch is durable are other
+        files cut, renamed or removed. Finally this sets `recovered`.
+        """
+        replay = found.replay
         self._next = NextSegment(self._fs, found.serial_max + 1, self._segment_bytes)
-        superfluous = found.leftover + [file.serial for file in found.unused]
+        superfluous_serials = found.leftover + [file.serial for file in found.unused]
         if found.unused:
             biggest = max(found.unused, key=lambda file: file.size)
-            superfluous.remove(biggest.serial)
+            superfluous_serials.remove(biggest.serial)
             self._next.reuse(biggest)
-        self._hard_state, self._mark = found.hard_state, state.mark
-        tail = Tail(state.base)
-        tail.append(state.entries)
+        self._hard_state, self._mark = found.hard_state, replay.mark
+        tail = Tail(replay.base)
+        tail.append(replay.entries)
         self._slots = SlotWriter(tail, found.newest_slot, found.acknowledged)
         self.segments = found.starts
         if found.last is not None and found.repeats_all:
-            (found.unreadable if found.is_short else superfluous).append(found.last.serial)
+            # The last segment has only one batch, so the new segment replaces it completely. The old file is kept as
+            # damaged if the log has lost data after that batch, and is removed otherwise.
+            (found.unreadable if found.is_short else superfluous_serials).append(found.last.serial)
             self.segments.pop()
         self._begin_segment(first_batch(found))
         self._slots.note_durable([], self._serial, self._end, self._hard_state)
@@ -287,18 +301,18 @@ class Storage:
             cut_preallocated(self._fs, found.last.serial, found.last_end)
         for serial in found.unreadable:
             self._fs.rename(segment_name(serial), f"{segment_name(serial)}.damaged")
-        for serial in superfluous:
+        for serial in superfluous_serials:
             self._fs.unlink(segment_name(serial))
-        if superfluous or found.unreadable:
+        if superfluous_serials or found.unreadable:
             self._fs.sync_directory()
         self.recovered = Recovered(
             disk_id=self.disk_id,
             blank=found.last is None,
             hard_state=found.hard_state,
-            entries=state.entries,
-            base=state.base,
-            base_time_ms=state.mark.time_ms if state.mark else 0,
-            membership=state.mark.membership if state.mark else None,
+            entries=replay.entries,
+            base=replay.base,
+            base_time_ms=replay.mark.time_ms if replay.mark else 0,
+            membership=replay.mark.membership if replay.mark else None,
             trimmed_bytes=0 if found.damage else found.trimmed_bytes,
             damage=found.damage,
             acknowledged=found.acknowledged,
@@ -337,12 +351,15 @@ class Storage:
             self._file.close()
         self._file = file
         self._serial = serial
-        before = self.segments[-1].serial if self.segments else 0
-        file.pwritev([self._slots.first_block(encode_header(header), serial, before), batch], 0)
+        previous_serial = self.segments[-1].serial if self.segments else 0
+        file.pwritev([self._slots.first_block(encode_header(header), serial, previous_serial), batch], 0)
         file.datasync()
         self._end = BLOCK_BYTES + len(batch)
         self._size = max(size, self._end)
-        lowest_index = min([v.index for v in first.values if isinstance(v, Truncate)], default=first.first_index)
+        # A truncation in the first batch lets the segment hold entries before `first_index`.
+        lowest_index = min(
+            [value.index for value in first.values if isinstance(value, Truncate)], default=first.first_index
+        )
         self.segments.append(SegmentStart(serial, min(lowest_index, first.first_index)))
         self._next = NextSegment(self._fs, serial + 1, self._segment_bytes)
         self._recycler.supply(self._next)
@@ -350,6 +367,7 @@ class Storage:
     def _begin_after(self, snapshot: Snapshot) -> None:
         """Retire what is no longer needed, now that the log durably begins after `snapshot`."""
         self.snapshots.drop_before(snapshot)
+        # The oldest segment is no longer needed if the second one has all entries after the snapshot.
         while len(self.segments) > 1 and self.segments[1].first_index <= snapshot.last.index + 1:
             self._recycler.retire(self.segments.pop(0).serial)
 
@@ -387,7 +405,9 @@ class Tail:
         """Add entries that follow the last one."""
         if not entries:
             return
-        if entries[0].term == entries[-1].term:  # Terms never fall along a log.
+        # Terms never fall along a log. So if the first and the last entry have the same term, so have those between
+        # them, and the loop can skip them.
+        if entries[0].term == entries[-1].term:
             entries = (entries[0], entries[-1]) if len(entries) > 1 else entries
         for entry in entries:
             if entry.term != self.last.term:
@@ -422,6 +442,10 @@ class SlotWriter:
 
     `newest` is the newest slot when the directory was opened; it is written again. `lost` is the last entry that the
     node had acknowledged, if the log no longer reaches it; else (0, 0).
+
+    After each batch, `note_durable` makes a slot for it *due*. `write` stores that slot in the segment in use, in the
+    two places alternately. When a new segment begins, `first_block` puts the newest slot into it instead, and after the
+    first batch `announce_segment` writes to the segment before.
     """
 
     def __init__(self, tail: Tail, newest: Slot | None, lost: EntryId) -> None:
