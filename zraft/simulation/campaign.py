@@ -23,10 +23,11 @@ SEEDS_PER_PROCESS_MAX = 100
 SHRINK_RUNS_MAX = 200
 """Maximum number of simulations to make one failure smaller."""
 Finished = tuple[Recipe, Report]
+"""A simulation that has ended: what was run, and its report."""
 
 
 class Summary:
-    """The sums of all reports, and the failures."""
+    """The sums of all reports, field by field as in `Report`, and the failures."""
 
     def __init__(self) -> None:
         self.seeds = 0
@@ -154,14 +155,14 @@ class Shrinker:
 
     def _drop_faults(self) -> None:
         """Remove kinds of faults: half of them at once, then a quarter, down to one (delta debugging, Zeller 1999)."""
-        size = len(self.recipe.faults or ())
-        while size >= 1:
+        group_size = len(self.recipe.faults or ())
+        while group_size >= 1:
             kinds = self.recipe.faults or ()
-            for dropped in _groups(kinds, size):
+            for dropped in _groups(kinds, group_size):
                 kept = tuple(kind for kind in self.recipe.faults or () if kind not in dropped)
                 if kept != self.recipe.faults:
                     self._try(faults=kept)
-            size //= 2
+            group_size //= 2
 
     def _drop_events(self) -> None:
         """End the faults earlier: first right at the failure, then after half of the events, and so on."""

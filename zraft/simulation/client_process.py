@@ -1,4 +1,7 @@
-"""The process of a simulated client: its timers and connections, which stop, break and end together."""
+"""The process of a simulated client: its timers and connections, which stop, break and end together.
+
+An event that has become obsolete returns `STALE`, so that the timeline does not count it.
+"""
 
 from collections.abc import Callable
 from functools import partial

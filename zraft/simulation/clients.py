@@ -6,6 +6,10 @@ have at most one batch in progress, as sessions require.
 
 A client may crash; its successor has another name and no memory. It may give up a request, and continue in the same
 session. It may be idle until its session has expired.
+
+A *place* is the term and index of the last entry that a node had applied when it answered. An event that has become
+obsolete returns `STALE`, so that the timeline does not count it. That is unrelated to a stale read (`Kind.STALE`). The
+invariants here are I20 (no answer without a request) and I22 (damaged input is rejected).
 """
 
 from collections import deque
@@ -85,6 +89,8 @@ class Workload:
         self.lock_clients: list[LockClient] = []
         self.watch_clients: list[WatchClient] = []
         if coordinates:
+            # This client deletes the keys of lock holders. Numbers from 100 on keep the names apart from those of the
+            # other session clients.
             evictor = SessionClient(context, 100, self.history, self.generator)
             self.lock_clients = [LockClient(evictor, number) for number in range(101, 101 + LOCK_CLIENTS)]
             self.watch_clients = [WatchClient(context, number) for number in range(len(LASTING))]
@@ -140,7 +146,9 @@ class Client:
         self.codec = Codec(self.context.cluster_id, name, self._incarnation)
         self.leader: NodeId | None = None
         self._session = 0
+        """The number of the open session; 0 for none."""
         self._sequence = 0
+        """The number of the last batch in that session."""
         self._last_id = 0
         self._requests: dict[int, Request] = {}
         """Requests in progress, by the ids of their attempts."""
@@ -183,7 +191,7 @@ class Client:
         if kind is Kind.READ:
             source = self.random.choices(list(From), SOURCES)[0]
             kind = Kind.STALE if source is From.STALE else kind
-            operations = [self._invoke(kind, machine, request, place) for place, request in enumerate(requests)]
+            operations = [self._invoke(kind, machine, request, position) for position, request in enumerate(requests)]
             self._send(Queries(0, machine, requests, source), operations)
         elif len(self._waiting) < WAITING_MAX:
             self._waiting.extend(self._invoke(kind, machine, request) for request in requests)
@@ -218,13 +226,17 @@ class Client:
 
     def _send(self, message: msgspec.Struct, operations: list[Operation], batch: bytes | None = None) -> "Request":
         """Send a new request, usually to the leader. Faults may make the client give up early, or crash."""
-        patience = float("inf")
+        patience_ms = float("inf")
         if self.context.fault_happens("client_gives_up", self.random):
             # In half of the cases 0: the client gives up at the first refusal, which must then be final.
-            patience = max(0.0, self.random.uniform(-5, 5)) * self.context.plan.client_timeout_ms
-        request = Request(self, message, operations, batch=batch, patience_ms=patience)
+            patience_ms = max(0.0, self.random.uniform(-5, 5)) * self.context.plan.client_timeout_ms
+        request = Request(self, message, operations, batch=batch, patience_ms=patience_ms)
         to_leader = self.leader is not None and request.is_for_leader and not chance(self.random, RANDOM_NODE_SHARE)
-        request.send(self.leader if to_leader and self.leader is not None else self.random.choice(self.context.ids))
+        if to_leader and self.leader is not None:
+            target = self.leader
+        else:
+            target = self.random.choice(self.context.ids)
+        request.send(target)
         if self.context.fault_happens("client_crash", self.random):
             self._process.after(self.random.expovariate(1 / self.context.plan.client_timeout_ms), self._crash)
         return request
@@ -245,6 +257,7 @@ class Client:
         request = self._requests.get(reply.id)
         if request is None:
             raise Violation("I20", f"{self.name.decode()} receives {reply} without a request")
+        # `answered_at` has the body frame of each answer that a node has really sent.
         if (self.name, frames[1]) not in self.context.answered_at:
             raise Violation("I22", f"{self.name.decode()} accepts a damaged message as {reply}")
         request.answered(reply, self.context.answered_at[self.name, frames[1]])
@@ -286,8 +299,11 @@ class Client:
 
         Where the network duplicates messages that is never certain: a copy of a refused attempt may still arrive.
         """
-        duplicates = "duplicate" in self._faults or "late_duplicate" in self._faults
-        end = self._workload.history.lose if request.open_attempts or duplicates else self._workload.history.fail
+        has_duplicates = "duplicate" in self._faults or "late_duplicate" in self._faults
+        if request.open_attempts or has_duplicates:
+            end = self._workload.history.lose
+        else:
+            end = self._workload.history.fail
         for operation in request.operations:
             end(operation)
         self._end(request)
@@ -316,6 +332,7 @@ class Client:
         """Crash and start again. Sent requests have an unknown outcome, and unsent commands have failed."""
         self._process.kill()
         history = self._workload.history
+        # Each request once, although it is listed under each of its attempts.
         for request in dict.fromkeys(self._requests.values()):
             if not request.has_ended:
                 request.has_ended = True
@@ -361,7 +378,9 @@ class Request:
         self._tried: set[NodeId] = set()
         """Nodes that were asked in this round. When all were asked, a new round begins."""
         self._hints = 0
+        """How many hints to the leader were followed since the last backoff."""
         self._refusals = 0
+        """How many backoffs there have been."""
         self.has_ended = False
 
     @property
@@ -395,7 +414,8 @@ class Request:
             nodes = self._client.context.ids
             if self._tried >= {*nodes} and self._target is not None:
                 self._tried = {self._target}
-            self.send(self._client.random.choice([id for id in nodes if id not in self._tried] or nodes))
+            untried = [id for id in nodes if id not in self._tried]
+            self.send(self._client.random.choice(untried or nodes))
 
     def answered(self, reply: Reply, place: tuple[int, int]) -> None:
         """Handle the answer to one of the attempts.
@@ -467,28 +487,31 @@ class RequestGenerator:
         self._lists_share = random.uniform(0.1, 0.6)
         """Share of requests for the append-only lists; the others use the key-value store."""
         self._own_calls = calls_of(create_own_machine(plan.machine)) if plan.machine else None
+        """Draws the calls of the user's own state machine; None without one."""
         self._seen: dict[bytes, kv.KeyValue | None] = {}
         """What any client saw last, by key."""
         self._tokens = 0
         self._newer = NewerRequests(newer or random)
+        """Draws transactions, ranges and compactions."""
 
     def next(self) -> tuple[Kind, Requests]:
         """Return the next request: READ for queries, or WRITE for commands."""
-        reads = chance(self._random, self._query_share)
+        is_read = chance(self._random, self._query_share)
         if self._own_calls is not None and chance(self._random, 0.5):
-            if reads and (queries := self._own_calls.queries(self._random)):
+            if is_read and (queries := self._own_calls.queries(self._random)):
                 return Kind.READ, (USER_MACHINE, queries)
             return Kind.WRITE, (USER_MACHINE, self._own_calls.commands(self._random))
         count = self._random.randint(1, COMMANDS_MAX) if chance(self._random, 0.3) else 1
         if chance(self._random, self._lists_share):
-            create = self._measure if reads else self._append
+            create = self._measure if is_read else self._append
             machine = LISTS_MACHINE
         else:
-            create = self._get if reads else self._change
+            create = self._get if is_read else self._change
             machine = kv.MACHINE
             if self._newer.is_wanted():
-                create = self._newer.query if reads else self._newer.command
-        return Kind.READ if reads else Kind.WRITE, (machine, [create() for _ in range(count)])
+                create = self._newer.query if is_read else self._newer.command
+        kind = Kind.READ if is_read else Kind.WRITE
+        return kind, (machine, [create() for _ in range(count)])
 
     def learn(self, operation: Operation) -> None:
         """Remember the values in an operation's answer: the value of a key, or the results of a user's machine."""
@@ -536,13 +559,14 @@ class RequestGenerator:
     def _change(self) -> bytes:
         """Return a random put, delete or compare-and-set."""
         key = self._key()
-        kind = self._random.random()
-        if kind < 0.55:  # noqa: PLR2004 - share of puts
+        drawn = self._random.random()
+        if drawn < 0.55:  # noqa: PLR2004 - share of puts
             return kv.encode(kv.Put(key, self._value()))
-        if kind < 0.7:  # noqa: PLR2004 - up to here, deletes
+        if drawn < 0.7:  # noqa: PLR2004 - up to here, deletes
             return kv.encode(kv.Delete(key))
         seen = self._seen.get(key)
         if seen is None:
             return kv.encode(kv.CompareAndSet(key, None, self._value()))
         expected = seen.mod_revision if chance(self._random, 0.5) else seen.value
-        return kv.encode(kv.CompareAndSet(key, expected, None if chance(self._random, 0.2) else self._value()))
+        value = None if chance(self._random, 0.2) else self._value()  # None deletes the key.
+        return kv.encode(kv.CompareAndSet(key, expected, value))

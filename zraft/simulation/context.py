@@ -35,7 +35,7 @@ class Context:
         Term and index at which each answer was given, by client and body. A request that the network duplicates has two
         answers.
     sync_delay_ms, cpu_wait_ms : float
-        What the `LASTING_FAULTS` add to each sync, and at most to each turn.
+        What the fault ``all_disks_slow`` adds to each sync, and ``all_starved`` at most to each turn of an event loop.
     healed : bool
         Whether all faults have ended.
     """
@@ -52,6 +52,7 @@ class Context:
         self.checker = InvariantChecker(plan.digest_entries, self.empty_state)
         self.checker.states.by_value = bool(plan.machine)
         self.stops = StopChecker(self.checker)
+        """Checks what ``zraft job stop`` promises."""
         self.answered_at: dict[tuple[bytes, bytes], tuple[Term, Index]] = {}
         self.ids = tuple(f"n{number}" for number in range(1, plan.nodes + plan.spare + 1))
         self.voters = self.ids[: plan.nodes]

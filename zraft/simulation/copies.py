@@ -3,6 +3,9 @@
 A *clone* runs on a copy of a node's disk, so two processes claim to be the same member. The leader may then *move* the
 member to the address of the other process. A *rollback* replaces a follower's disk by an older copy, as restoring the
 snapshot of a virtual machine does.
+
+`simulation.restoring` names the one node that may lack data at the moment. `context.healed` is set once all faults have
+ended. `hits` counts how often each kind of fault has happened. A fault's method returns whether to count it now.
 """
 
 from collections.abc import Callable
@@ -53,15 +56,18 @@ class Copies:
         self._random = random
         self._undo_later = undo_later
         self._taken: dict[NodeId, Copy] = {}
+        """The last copy of each node's disk."""
         self._step_ms = self._context.plan.heartbeat_ms / POLLS_PER_HEARTBEAT
 
     def _older_copy(self, node: SimulatedNode) -> Copy | None:
         """Return the last copy of a node's present data directory, and take the next one."""
-        before = self._taken.pop(node.id, None)
-        now = copy_of(node)
-        if now is not None:
-            self._taken[node.id] = now
-        return before if before and node.durable and before.durable.disk_id == node.durable.disk_id else None
+        older = self._taken.pop(node.id, None)
+        newer = copy_of(node)
+        if newer is not None:
+            self._taken[node.id] = newer
+        if older and node.durable and older.durable.disk_id == node.durable.disk_id:
+            return older
+        return None
 
     # -- clones --------------------------------------------------------------------------------------------------------
 
@@ -74,6 +80,7 @@ class Copies:
         random = self._random
         if simulation.clones and chance(random, 0.7):
             id = random.choice(list(simulation.clones))
+            # `followed` has the address at which clients reach the member. Stop the process that is at that address.
             is_moved = self._context.network.followed.get(id, id) != id
             return self._keep_down((simulation.clones if is_moved else simulation.nodes)[id])
         node = simulation.nodes[random.choice(self._context.ids)]
@@ -85,7 +92,9 @@ class Copies:
         self._taken.pop(node.id, None)
         start_clone(simulation, node, copy)
         self._let_clients_follow(node.id)
-        return self._keep_down(node) if chance(random, 0.5) else True
+        if chance(random, 0.5):
+            return self._keep_down(node)
+        return True
 
     def _keep_down(self, host: SimulatedNode) -> bool:
         """Stop a process for a while, or partition it, in which case it still considers itself the member."""
@@ -145,17 +154,13 @@ class Copies:
     def _leader_of(self, node: SimulatedNode) -> Process | None:
         """Return a follower's leader, if both agree on the follower's last entry and that is of the current term."""
         follower = node.process
-        for process in self._simulation.leaders() if follower is not None and node.has_all_entries else ():
+        if follower is None or not node.has_all_entries:
+            return None
+        log = follower.raft.log
+        for process in self._simulation.leaders():
             role = process.raft.role
-            log = follower.raft.log if follower else None
             progress = role.progress.get(node.id) if isinstance(role, Leader) else None
-            if (
-                progress
-                and follower
-                and log
-                and progress.promised == log.last
-                and progress.match_index == log.last_index
-            ):
+            if progress and log and progress.promised == log.last and progress.match_index == log.last_index:
                 return process if log.last_term == follower.raft.term == process.raft.term else None
         return None
 
@@ -197,8 +202,9 @@ class _Rollback:
         self._until = until
         assert isinstance(leader.raft.role, Leader), "it leads"
         self._leader = leader
-        self._after: tuple[Term, int] = leader.raft.term, leader.raft.role.rounds.sent
-        """The leader's term and last heartbeat round. Later rounds of this term know all acknowledgements."""
+        self._term: Term = leader.raft.term
+        self._last_round = leader.raft.role.rounds.sent
+        """The leader's last heartbeat round. Later rounds of this term know all acknowledgements."""
         self._informed: Process | None = None
         """The follower's process that has received such a heartbeat; None until then."""
 
@@ -211,13 +217,13 @@ class _Rollback:
 
     def _lets_through(self, message: PeerMessage) -> bool:
         """Return whether the follower may receive a message, and record it if so."""
-        if not isinstance(message, Heartbeat) or message.term != self._after[0] or message.round <= self._after[1]:
+        if not isinstance(message, Heartbeat) or message.term != self._term or message.round <= self._last_round:
             return False
         self._informed = self._node.process
         return True
 
     def _poll(self) -> None:
-        """Check that the follower knows what it has lost (I17), or undo the rollback, or keep waiting."""
+        """Check that the follower knows what it has lost (invariant I17), or undo the rollback, or keep waiting."""
         node = self._node
         context = self._simulation.context
         if self._informed is not None and self._informed is node.process and copy_of(node) is not None:
@@ -227,7 +233,7 @@ class _Rollback:
                 raise Violation("I17", f"{node.id} was rolled back, and keeps its promises up to {known}, not {last}")
             context.hits["rolled_back"] += 1
             context.note(f"{node.id} is rolled back")
-        elif context.now > self._until or context.healed or self._leader.raft.term != self._after[0]:
+        elif context.now > self._until or context.healed or self._leader.raft.term != self._term:
             node.put_disk(self._present.disk, self._present.durable, has_lost=False)
             node.start_now()
         else:

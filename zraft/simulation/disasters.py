@@ -5,6 +5,9 @@ cluster: the original one, or one that a recovery has begun. A side *serves* whi
 
 A recovery loses acknowledged writes, which the checkers of clients would report. So this runs in a cluster of its own,
 with a `GenerationChecker`.
+
+A side is identified by the term at which it began. The invariant L6 says that in the end one side serves, or that
+several do and each warns of the split brain. `hits` counts how often each kind of fault has happened.
 """
 
 from collections.abc import Callable
@@ -107,7 +110,11 @@ class Disasters:
             self.simulation.nodes[id].start_now()
 
     def recover(self, id: NodeId) -> None:
-        """Do what ``zraft cluster recover`` does, on a stopped host that reaches no other."""
+        """Do what ``zraft cluster recover`` does, on a stopped host that reaches no other.
+
+        It applies the node's whole log, lets term and index *leap* to a number above all earlier ones, and writes that
+        state to a new disk, as a snapshot with this node as the only member.
+        """
         node = self.simulation.nodes[id]
         context = self.context
         random = self._random
@@ -122,27 +129,32 @@ class Disasters:
         for entry in found.entries:
             if entry.index == machines.index + 1 and entry.term >= machines.term:
                 machines.apply(entry)
-        old = machines.membership
-        mark = generation_file.read(node.disk, Mark.decode) or UNMARKED
-        assert old is not None, "only a node whose log has the members is recovered"
+        old_membership = machines.membership
+        generation_mark = generation_file.read(node.disk, Mark.decode) or UNMARKED
+        assert old_membership is not None, "only a node whose log has the members is recovered"
         clock_us = EPOCH_US + int(context.now * 1_000) + random.randrange(SKEW_US)
-        target = leap_target(max(machines.highest_number, found.hard_state.term, mark.rival.time_us), clock_us, random)
-        hosts = [MemberHost(each, endpoints_at(each), old.disk_ids.get(each, "")) for each in old.members]
+        target = leap_target(
+            max(machines.highest_number, found.hard_state.term, generation_mark.rival.time_us), clock_us, random
+        )
+        hosts = [
+            MemberHost(each, endpoints_at(each), old_membership.disk_ids.get(each, ""))
+            for each in old_membership.members
+        ]
         last = EntryId(target, target)
-        alone = Membership((id,), disk_ids={id: disk_id}, endpoints={id: endpoints_at(id)})
-        machines.leap(last, alone, keeps_sessions=True)
+        new_membership = Membership((id,), disk_ids={id: disk_id}, endpoints={id: endpoints_at(id)})
+        machines.leap(last, new_membership, keeps_sessions=True)
         pieces = list(machines.snapshot())
         disk = Disk(id, context.hits)
         durable = Durable(disk_id)
         create_from_snapshot(
             disk,
-            describe_snapshot(Draft(last, machines.time_ms, alone), pieces),
+            describe_snapshot(Draft(last, machines.time_ms, new_membership), pieces),
             pieces,
             cluster_id=context.cluster_id,
             node=id,
             disk_id=disk_id,
             segment_bytes=segment_bytes,
-            generation=mark.recovered(new_generation(target, random), hosts).encode(),
+            generation=generation_mark.recovered(new_generation(target, random), hosts).encode(),
         )
         durable.replace(Image(HardState(target), last, []))
         node.put_new_disk(disk, durable)
@@ -199,9 +211,10 @@ class Disasters:
         if (leader := self._newest_leader()) is None or (current := leader.raft.memberships.current).outgoing:
             return []
         nodes = [self.simulation.nodes[id] for id in current.voters]
-        since = leader.raft.memberships.changed_at
+        membership_index = leader.raft.memberships.changed_at
         is_stored = all(
-            each.is_registered_in(current) and each.durable and each.durable.last_index >= since for each in nodes
+            each.is_registered_in(current) and each.durable and each.durable.last_index >= membership_index
+            for each in nodes
         )
         return list(current.voters) if is_stored else []
 
@@ -218,8 +231,9 @@ class Disasters:
         for id in survivors:
             self._wait()
             self.recover(id)
-        apart = [id for id in ids if id != survivors[0]] if chance(random, 0.4) else []
-        reconnect = self.context.network.cut(between(survivors[:1], apart))
+        # Sometimes the first survivor is also cut off from all others, until the step `reconnect`.
+        cut_off = [id for id in ids if id != survivors[0]] if chance(random, 0.4) else []
+        reconnect = self.context.network.cut(between(survivors[:1], cut_off))
         self.boot(*survivors)
         boot_others = partial(self.boot, *random.sample(ids, len(ids) - 1))
         steps: list[Callable[[], None]] = [
@@ -239,9 +253,10 @@ class Disasters:
     def _add_host(self) -> None:
         """Let a host join the newest side."""
         leader = self._newest_leader()
-        if leader is not None and (
-            others := [id for id in self.context.ids if id not in leader.raft.memberships.current.members]
-        ):
+        if leader is None:
+            return
+        others = [id for id in self.context.ids if id not in leader.raft.memberships.current.members]
+        if others:
             self.join(leader, self._random.choice(others), keeps_data=chance(self._random, 0.3))
 
     def _replace_foreign_member(self) -> None:
@@ -256,11 +271,11 @@ class Disasters:
         self.checker.checked["L6"] += 1
         simulation = self.simulation
         until = self.context.now + SETTLE_TIMEOUTS * self._timeout_ms
-        steady = 0
-        while steady < STEADY_TIMEOUTS:
+        steady_timeouts = 0
+        while steady_timeouts < STEADY_TIMEOUTS:
             simulation.run_for(self._timeout_ms)
             problem = self._problem()
-            steady = 0 if problem else steady + 1
+            steady_timeouts = 0 if problem else steady_timeouts + 1
             if problem and self.context.now > until:
                 raise Violation("L6", problem)
 
@@ -271,12 +286,13 @@ class Disasters:
             side = self.checker.side_of(process.raft.term)
             current = process.raft.memberships.current
             nodes = [self.simulation.nodes[id] for id in current.voters]
-            led = sum(each.process in self.checker.led and each.is_registered_in(current) for each in nodes)
-            if 2 * led > len(nodes) and not current.outgoing and side not in leaders:
+            # Count the voters whose process has had a leader since it started.
+            led_count = sum(each.process in self.checker.led and each.is_registered_in(current) for each in nodes)
+            if 2 * led_count > len(nodes) and not current.outgoing and side not in leaders:
                 return f"a majority of side {side} has never stopped, and does not serve"
         for leader in leaders.values():
-            says_so = any(SPLIT_BRAIN in each for each in leader.replica.status().warnings)
-            if says_so != (len(leaders) > 1):
+            warns_of_split = any(SPLIT_BRAIN in each for each in leader.replica.status().warnings)
+            if warns_of_split != (len(leaders) > 1):
                 return f"the sides {sorted(leaders)} serve, and {leader.id} says {leader.replica.status().warnings}"
         return "" if leaders else "no side serves"
 

@@ -138,7 +138,9 @@ class Disk:
         self.end_at = -1
         self.operations = 0
         self.visible: dict[str, Inode] = {}
+        """The files and directories that a process sees, by path."""
         self.durable: dict[str, Inode] = {}
+        """Those whose names are durable."""
         self._unsynced: list[tuple[str, dict[str, Inode | None]]] = []
         """Changes of names that are not durable: the directory, and the new file of each name (None: removed)."""
 
@@ -195,7 +197,7 @@ class Disk:
         for directory, change in self._unsynced:
             if directory == path:
                 _apply_names(self.durable, change)
-        self._unsynced = [each for each in self._unsynced if each[0] != path]
+        self._unsynced = [(directory, change) for directory, change in self._unsynced if directory != path]
 
     def lock(self, path: str) -> bool:
         """Take the lock. It is always free: only one process at a time uses a simulated disk."""
@@ -263,16 +265,17 @@ class Disk:
 
     def after_kill(self) -> "Disk":
         """Return the disk after a SIGKILL: all visible content remains, and unsynced changes stay unsynced."""
-        twins: dict[int, Inode] = {}
+        # Each file is copied once, so that names which share a file still do. A removed name has None for its file.
+        copies: dict[int, Inode] = {}
         for inode in self._inodes():
-            twins.setdefault(id(inode), inode.copy())
+            copies.setdefault(id(inode), inode.copy())
         disk = self._blank()
         disk.full = self.full
         disk.read_only = self.read_only
-        disk.visible = {path: twins[id(inode)] for path, inode in self.visible.items()}
-        disk.durable = {path: twins[id(inode)] for path, inode in self.durable.items()}
+        disk.visible = {path: copies[id(inode)] for path, inode in self.visible.items()}
+        disk.durable = {path: copies[id(inode)] for path, inode in self.durable.items()}
         disk._unsynced = [
-            (directory, {path: inode and twins[id(inode)] for path, inode in change.items()})
+            (directory, {path: inode and copies[id(inode)] for path, inode in change.items()})
             for directory, change in self._unsynced
         ]
         return disk
@@ -284,8 +287,9 @@ class Disk:
         """
         names = dict(self.durable)
         count = len(self._unsynced)
-        kept = {"lose_all": 0, "keep_all": count, "names_kept": count}.get(kind, random.randint(0, count))
-        for _, change in self._unsynced[:kept]:
+        # How many of the unsynced changes of names remain: none, all, or a random number for the other kinds.
+        kept_count = {"lose_all": 0, "keep_all": count, "names_kept": count}.get(kind, random.randint(0, count))
+        for _, change in self._unsynced[:kept_count]:
             _apply_names(names, change)
         contents: dict[int, Inode] = {}
         disk = self._blank()
@@ -341,7 +345,12 @@ def remaining(durable: bytes | bytearray, size: int, changes: Changes, kind: str
     """Return the content of a file after a power loss.
 
     `durable` is the synced content, `changes` are unsynced, and `size` is the visible size before the loss. `kind` is
-    one of `plan.POWER_FAULTS`.
+    one of `plan.POWER_FAULTS`, and says what remains of the changes:
+
+    * ``lose_all`` and ``names_kept``: nothing. ``keep_all``: everything. ``keep_prefix``: the oldest ones.
+    * ``zeros``: only the size.
+    * ``torn``: the first sectors, and garbage in the next one.
+    * ``keep_sectors``: a random half of the sectors.
     """
     content = bytearray(durable)
     if kind in ("lose_all", "names_kept") or not changes:
@@ -358,6 +367,7 @@ def remaining(durable: bytes | bytearray, size: int, changes: Changes, kind: str
         kept = random.randint(0, len(sectors) - 1) if sectors else 0
         for sector in sectors[:kept]:
             apply_change(content, *sector)
+        # The interrupted sector becomes garbage, unless that change has no data because it only sets the size.
         if sectors and sectors[kept][1] is not None:
             offset, data = sectors[kept]
             start = offset - offset % SECTOR

@@ -3,6 +3,10 @@
 Writes that arrive during a sync share the next one. The log is written when its sync ends. If the process ends before
 that, it is written up to some disk operation (`interrupt`). So no write is durable too early, and a crash can happen
 between any two operations.
+
+A *job* here is any other task of this thread, and has nothing to do with the user's job. A *slot* is a sector in which
+the log records that a write was durable; to *settle* is to write it when no further write follows. An event that has
+become obsolete returns `STALE`, so that the timeline does not count it.
 """
 
 from collections.abc import Callable, Iterator
@@ -35,6 +39,10 @@ class DiskThread:
     """The disk thread of one process; implements `WriteQueue`.
 
     `ring` is called when `completed` or `news` has new results.
+
+    Writes and jobs wait in `_queue`. `_begin` moves the first writes to `_batch`. After the time of a sync, `_finish`
+    calls `_write`, which really writes them, and begins the next work. An *immediate* write skips that delay. During a
+    *stall*, `_finish` is put off until the stall ends.
 
     Attributes
     ----------
@@ -75,9 +83,10 @@ class DiskThread:
         """Whether a batch or job has begun; `_finish` ends it."""
         self._news: list[DiskNews] = []
         self._stalled = False
-        self._held = False
+        self._is_finish_overdue = False
         """Whether the current sync is due and waits for the end of a stall."""
         self._done: list[int] = []
+        """The ids of the durable writes that `completed` has not returned yet."""
         self._written_at = 0.0
         """When the last write ended."""
         self._settling = False
@@ -111,12 +120,12 @@ class DiskThread:
 
     def _catch_up(self) -> None:
         """Finish the whole queue before `submit` returns, like a thread that had almost finished it."""
-        more = False
+        has_more_preparation = False
         while (self._busy or self._queue) and self.failure is None:
             if not self._busy:
                 self._begin()
-            more = self._write()
-        if more and self.failure is None:
+            has_more_preparation = self._write()
+        if has_more_preparation and self.failure is None:
             self._begin_later()
         self._settle_later()
 
@@ -182,8 +191,8 @@ class DiskThread:
 
         def resume() -> None:
             self._stalled = False
-            if self._held:
-                self._held = False
+            if self._is_finish_overdue:
+                self._is_finish_overdue = False
                 self._finish()
 
         return resume
@@ -198,6 +207,7 @@ class DiskThread:
         self._batch = []
         if not self._busy or self.failure is not None or self._random.random() < NOT_STARTED_SHARE:
             return batch
+        # The disk raises `Ended` after this many operations. The value -1 below turns that off again.
         self._disk.end_at = self._random.choice((0, 1, 1, 2, 2, 3, 5, 8))
         with suppress(Ended, StorageError):
             self._storage.write(batch)
@@ -215,9 +225,9 @@ class DiskThread:
 
     def _begin(self) -> None:
         """Take the queued writes, up to the next job."""
-        count = next((at for at, job in enumerate(self._queue) if not isinstance(job, Write)), len(self._queue))
-        self._batch = [job for job in self._queue[:count] if isinstance(job, Write)]
-        del self._queue[:count]
+        write_count = next((at for at, task in enumerate(self._queue) if not isinstance(task, Write)), len(self._queue))
+        self._batch = [task for task in self._queue[:write_count] if isinstance(task, Write)]
+        del self._queue[:write_count]
         self._busy = True
 
     def _begin_later(self) -> None:
@@ -230,12 +240,12 @@ class DiskThread:
         if self._ended or self.failure is not None or not self._busy:
             return STALE
         if self._stalled:
-            self._held = True
+            self._is_finish_overdue = True
             return STALE
-        more = self._write()
+        has_more_preparation = self._write()
         self._ring()
         self._settle_later()
-        if (self._queue or more) and self.failure is None:
+        if (self._queue or has_more_preparation) and self.failure is None:
             self._begin_later()
         return None
 
@@ -259,7 +269,7 @@ class DiskThread:
     def _write(self) -> bool:
         """Carry out the current batch and the jobs behind it. Return whether preparation is left to do."""
         self._busy = False
-        more = False
+        has_more_preparation = False
         try:
             if self._batch:
                 self._storage.write(self._batch)
@@ -268,12 +278,12 @@ class DiskThread:
                 self._done += [write.id for write in self._batch]
                 self._batch = []
             self._do_jobs()
-            more = self._prepare()
+            has_more_preparation = self._prepare()
             self._news += self._storage.take_news()
         except StorageError as error:
             self.failure = error
             self._ring()
-        return more
+        return has_more_preparation
 
     def _do_jobs(self) -> None:
         """Carry out the jobs before the next write."""

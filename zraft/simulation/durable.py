@@ -1,7 +1,7 @@
 """A model of what is durable in one data directory, so that invariants can be checked without reading the disk.
 
-The log on the disk is authoritative: each recovery is compared with this model (I17). Between two recoveries the model
-is updated whenever the log reports a write as durable.
+The log on the disk is authoritative: each recovery is compared with this model (invariant I17). Between two recoveries
+the model is updated whenever the log reports a write as durable.
 """
 
 from collections.abc import Sequence
@@ -74,8 +74,8 @@ class Durable:
         position = entry.index - self.base.index - 1
         if position < 0:
             return True
-        here = position < len(self._entries) and self._entries[position] == entry
-        return here or self._lost.get(entry.id) == entry
+        is_in_log = position < len(self._entries) and self._entries[position] == entry
+        return is_in_log or self._lost.get(entry.id) == entry
 
     def add(self, writes: Sequence[Write]) -> None:
         """Add writes that have become durable."""
@@ -109,9 +109,10 @@ class Durable:
 
     def replace_damaged(self, image: Image) -> None:
         """Replace the model by what a recovery has found on a damaged disk, and record the missing entries as lost."""
-        here = {entry.id for entry in image.entries}
-        if (image.entries[-1].id if image.entries else image.base) < self.last:
-            self._lost |= {each.id: each for each in self._entries if each.id not in here}
+        found_ids = {entry.id for entry in image.entries}
+        last_found = image.entries[-1].id if image.entries else image.base
+        if last_found < self.last:
+            self._lost |= {each.id: each for each in self._entries if each.id not in found_ids}
         self.replace(image)
 
     def copy(self) -> "Durable":
@@ -122,7 +123,11 @@ class Durable:
 
     def put_back(self, copy: "Durable", *, has_lost: bool) -> None:
         """Become the model of a copy. With `has_lost`, the entries that the copy lacks are recorded as lost."""
-        lost = {self.last: None} | {each.id: each for each in self._entries} if has_lost else {}
+        if has_lost:
+            # The last entry may be covered by the snapshot. Then only its id is known, and its content is None.
+            lost = {self.last: None} | {each.id: each for each in self._entries}
+        else:
+            lost = {}
         self._lost = copy._lost | lost
         self.votes = self.votes | copy.votes
         self.replace(Image(copy.hard_state, copy.base, copy._entries))

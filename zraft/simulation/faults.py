@@ -2,6 +2,12 @@
 
 `Nemesis`, named as in Jepsen, causes the faults. `Operator` changes the membership. A *span* is the random duration of
 one fault, from 0.3 to 6 election timeouts.
+
+* `plan.FAULTS` describes each kind of fault. The method for a kind returns whether the fault was possible.
+* `context.hits` counts how often each kind has happened.
+* A *notice* is the message with which a guard proves that its script lease has ended.
+* `simulation.restoring` names the one node that has lost its data and is not a voter again yet.
+* An event that has become obsolete returns `STALE`, so that the timeline does not count it.
 """
 
 from collections.abc import Callable
@@ -49,7 +55,7 @@ REPEATED_SHARE = 0.2
 """Share of the stop and start requests that ask for the state that the job already has."""
 VOTERS_MAX = 7
 OPERATOR = b"operator"
-"""The client that asks for comparisons, drains and stops."""
+"""The client that asks for comparisons, drains and stops. It ignores the answers, so its request ids are constants."""
 
 
 class Nemesis:
@@ -139,6 +145,7 @@ class Nemesis:
         faults |= {kind: partial(self._restrict_disk, kind) for kind in ("full", "read_only")}
         faults |= {kind: partial(self._disturb_recovery, kind) for kind in ("kill_in_recovery", "read_error")}
         faults |= {kind: partial(self._end_one, kind) for kind in ("kill", *POWER_FAULTS)}
+        # All remaining kinds act on one running process.
         return {kind: faults.get(kind, partial(self._disturb_process, kind)) for kind in FAULTS}
 
     def _slow_all_disks(self) -> bool:
@@ -155,7 +162,9 @@ class Nemesis:
 
     def _partition(self, kind: str) -> bool:
         pairs = network.partition(kind, self._context.addresses, self._random)
-        return bool(pairs) and self._undo_later(self._context.network.cut(pairs))
+        if not pairs:  # There are too few nodes for this kind.
+            return False
+        return self._undo_later(self._context.network.cut(pairs))
 
     def _hide_from_clients(self) -> bool:
         """Partition the clients from a majority of the nodes."""
@@ -246,11 +255,13 @@ class Nemesis:
         return node.lose_power(self._random.choice(POWER_FAULTS) if kind == "blackout" else kind)
 
     def _disturb_recovery(self, kind: str) -> bool:
+        """Kill a random node, and let the fault `kind` happen when it starts again."""
         node = self._random_node()
         node.recovery_fault = kind
         return node.kill()
 
     def _restrict_disk(self, kind: str) -> bool:
+        """Make a random node's disk ``full`` or ``read_only`` for a while; `kind` is the name of that attribute."""
         node = self._random_node()
         setattr(node.disk, kind, True)
         return self._undo_later(lambda: setattr(node.disk, kind, False))
@@ -297,7 +308,9 @@ class Nemesis:
             case "kill_guard":
                 process.guard.kill()
                 node.kill()  # A node exits when its guard is gone.
-        return undo is None or self._undo_later(undo)
+        if undo is not None:
+            self._undo_later(undo)
+        return True
 
     def _pause(self, process: Process, *, whole_machine: bool) -> bool:
         """Pause a process for a while, or its whole host with disk and guard."""
@@ -356,7 +369,9 @@ class Nemesis:
         broken = self._context.broken[random.choice(self._context.ids)]
         scripts = random.choice(choices)
         broken |= scripts
-        return chance(random, LASTING_SHARE) or self._undo_later(lambda: broken.difference_update(scripts), 2, random)
+        if chance(random, LASTING_SHARE):
+            return True
+        return self._undo_later(lambda: broken.difference_update(scripts), spans=2, random=random)
 
     def _drain(self) -> bool:
         """Ask each leader to drain a node, often itself, or to end the drain of that node."""
@@ -370,7 +385,9 @@ class Nemesis:
 
     def _stop_or_start(self) -> bool:
         is_stopped = self._context.stops.is_stopped()
-        return self.set_stopped(is_stopped=is_stopped if chance(self._stop_random, REPEATED_SHARE) else not is_stopped)
+        if chance(self._stop_random, REPEATED_SHARE):
+            return self.set_stopped(is_stopped=is_stopped)
+        return self.set_stopped(is_stopped=not is_stopped)
 
     def set_stopped(self, *, is_stopped: bool) -> bool:
         """Ask each leader to stop the job, or to start it. Return whether there was a leader."""
@@ -444,7 +461,8 @@ class Operator:
     def _choose_victim(self) -> NodeId | None:
         """Return a voter that may lose its data; None if the cluster could not recover from that.
 
-        All other nodes must know the disk ids of the current membership; see the essay in `zraft.raft`.
+        All other nodes must know the disk ids of the current membership, because a new disk id is how they recognize
+        a node that has lost its data.
         """
         nodes = self._simulation.nodes
         processes = [node.process for node in nodes.values() if node.process is not None]
@@ -461,8 +479,9 @@ class Operator:
         return self._random.choice(sorted(voters))
 
     def _can_lose_one(self, current: Membership) -> bool:
-        known = all(self._simulation.nodes[node].is_registered_in(current) for node in current.voters)
-        return len(current.voters) > 2 and not current.outgoing and known  # noqa: PLR2004 - two of three remain
+        """Return whether a majority of this membership is left, and can tell, if one voter loses its data."""
+        are_disks_known = all(self._simulation.nodes[node].is_registered_in(current) for node in current.voters)
+        return len(current.voters) > 2 and not current.outgoing and are_disks_known  # noqa: PLR2004 - two of three remain
 
     def _restore_later(self, victim: NodeId) -> None:
         self._simulation.restoring = victim
@@ -476,10 +495,10 @@ class Operator:
         node = self._simulation.nodes[id]
         for process in self._simulation.leaders():
             current = process.raft.memberships.current
-            settled = not process.raft.memberships.open_change(process.raft.log.commit_index)
+            is_settled = not process.raft.memberships.open_change(process.raft.log.commit_index)
             is_member = id in current.voters or id in current.learners
-            restored = node.has_all_entries and node.is_registered_in(current) and id in current.voters
-            if process.raft.is_established and settled and (restored or not is_member):
+            is_restored = node.has_all_entries and node.is_registered_in(current) and id in current.voters
+            if process.raft.is_established and is_settled and (is_restored or not is_member):
                 self._simulation.restoring = None
                 return None
             if isinstance(process.raft.role, Leader) and id in process.raft.role.reconfiguration.lost:

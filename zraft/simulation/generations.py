@@ -3,6 +3,14 @@
 Each disaster recovery begins a new generation, which is called a *side* here. The checker does not ask the nodes for
 their generation. It knows at which term each recovery began, and identifies a side by that term; the original side is
 0. A node *stays out* if it refuses to take part in its own side because it has met another one.
+
+The invariants, which `checked` counts by these numbers:
+
+* I29: no entry and no term passes from one side to another.
+* I30: no fencing token is given twice.
+* I31: a node stays out only for another side that has had a leader, and never after it has had a leader itself.
+* I1, I5, I8 and I16 are as in a cluster with one log: one leader per term, the same entry at each index, no falling
+  commit index, and equal snapshots.
 """
 
 from collections.abc import Callable
@@ -42,9 +50,9 @@ class GenerationChecker(InvariantChecker):
     def _check_term(self, process: Observed, term: Term, what: object) -> None:
         """Check that `what`, which is of `term`, belongs to the same side as the node's data directory (I29)."""
         self.checked["I29"] += 1
-        own = self.side_of_disk.setdefault(process.durable.disk_id, self.side_of(term))
-        if own != self.side_of(term):
-            raise Violation("I29", f"{process.id} of side {own} has {what} of term {term}")
+        own_side = self.side_of_disk.setdefault(process.durable.disk_id, self.side_of(term))
+        if own_side != self.side_of(term):
+            raise Violation("I29", f"{process.id} of side {own_side} has {what} of term {term}")
 
     def check_write(self, process: Observed, write: Write) -> None:
         """Check that a node stores only entries and snapshots of its side."""
@@ -85,9 +93,10 @@ class GenerationChecker(InvariantChecker):
         self.checked["I31"] += 1
         if process in self.led and (raft.policy.abstains or _stays_out(process)):
             raise Violation("I31", f"{process.id} has had a leader since its start, and stays out")
-        own = self.side_of(raft.term)
-        if _stays_out(process) and not any(side > own or own not in self.served for side in self.served):
-            raise Violation("I31", f"{process.id} of side {own} stays out; only {sorted(self.served)} have served")
+        own_side = self.side_of(raft.term)
+        # A node may stay out for a newer side that has served, or for any that has served if its own never has.
+        if _stays_out(process) and not any(side > own_side or own_side not in self.served for side in self.served):
+            raise Violation("I31", f"{process.id} of side {own_side} stays out; only {sorted(self.served)} have served")
 
 
 def _stays_out(process: Observed) -> bool:

@@ -7,6 +7,15 @@ notice to all other nodes; with a power-off hook, it sends signs of life until t
 as the configuration allows. The product's `RunQueue` makes all decisions; this module carries out its actions.
 
 Hooks run for a while and end by themselves, fail, or ignore SIGTERM until they are killed.
+
+* An *order* is a message from the node to the guard, and a *report* goes the other way. In a renewal, "order" also is
+  the list of the preferred next leaders.
+* A *notice* proves to the other nodes that a lease has ended, by a secret that only this host knew.
+* The guard is *orphaned* once its node has exited unexpectedly.
+* A *long stop* is a planned stop of the job, which may use the whole stop grace. Its reason is `FINISH`.
+* The *keeper* is the real guard's helper process, which kills the hooks if the guard fails. It is not simulated.
+* An event that has become obsolete returns `STALE`, so that the timeline does not count it.
+* `context.hits` counts faults and other notable events. `context.healed` is set once all faults have ended.
 """
 
 from collections.abc import Callable, Container, Iterable, Mapping
@@ -42,6 +51,10 @@ class SimulatedGuard:
 
     `predecessor` is the guard of the previous process. Its hooks must have ended before this guard starts its first.
     `broken` has the events whose hooks fail on this host at the moment.
+
+    Each order, timer and end of a hook updates the `RunQueue` and then calls `_turn`, which carries out what the queue
+    asks for. A hook begins in `_run`, gets its fate in `_play`, and ends in `_ended`: by itself through `_exit`, or by
+    a signal through `_end`.
     """
 
     def __init__(
@@ -62,9 +75,11 @@ class SimulatedGuard:
         self._codec = codec
         self._context = context
         self._scripts = context.checker.scripts
+        """Checks the leader hooks of all hosts against each other."""
         self._random = random
         self._broken = broken
         self._checker = checker
+        """Checks the hooks of this process."""
         self._deliver_report = report
         self._predecessor = predecessor
         self._when_idle: list[Action] = []
@@ -204,11 +219,18 @@ class SimulatedGuard:
         if deadline is None:
             return
         late_ms = KILL_MARGIN_MS * self._random.random() if self._fault_happens("guard_late") else 0.0
-        self._at(deadline + late_ms, lambda: self._turn() if self._queue.leases.due_ms() == deadline else STALE)
+
+        def expire() -> object:
+            if self._queue.leases.due_ms() == deadline:
+                return self._turn()
+            return STALE  # The lease was renewed, or has ended.
+
+        self._at(deadline + late_ms, expire)
 
     def _release(self, lease: LeaseClaim) -> None:
         """Report that the lease has ended, and send the notice that proves it."""
         self._checker.released(lease["term"], self._clock.now_ms())
+        # A lease has two secrets. The one that is revealed tells the peers whether the node has exited.
         secret = bytes.fromhex(lease["died"] if self._orphaned else lease["released"])
         notice = Notice(lease["term"], secret, self._candidates if self._orphaned else ())
         self._scripts.notices.append(notice)
@@ -242,7 +264,10 @@ class SimulatedGuard:
     # -- hooks ---------------------------------------------------------------------------------------------------------
 
     def _has_lock(self) -> bool:
-        """Return whether all earlier guards have finished. If not, continue when the busy one has."""
+        """Return whether this guard may run hooks, which it may once all earlier guards of the host have finished.
+
+        If one is still busy, plan a turn for when it has finished.
+        """
         while (before := self._predecessor) is not None:
             if before.is_busy:
                 before._when_idle.append(lambda: self._after(0, self._turn))
@@ -257,6 +282,7 @@ class SimulatedGuard:
         self._started_ms = self._clock.now_ms()
         self._stubborn = self._random.random() < STUBBORN_SHARE
         if order["event"] == "leader":
+            # "office" describes the script lease. The job is lasting if its effects outlive the leader hook.
             lasting = bool(order["office"] and order["office"]["lasting"])
             self._scripts.started(self, self._node, int(order["env"]["ZRAFT_FENCING_TOKEN"]), lasting=lasting)
         self._report({"kind": "started", "seq": order["seq"], "pid": 1})
@@ -264,9 +290,9 @@ class SimulatedGuard:
 
     def _play(self, order: RunOrder) -> None:
         """Schedule the exit or the timeout of a hook that has just started."""
-        runs_ms = self._random.expovariate(1 / RUN_MS) * (
-            20 if order["event"] == "leader" and "leader" not in self._broken else 1
-        )
+        runs_ms = self._random.expovariate(1 / RUN_MS)
+        if order["event"] == "leader" and "leader" not in self._broken:
+            runs_ms *= 20
         limit_ms = order["timeout_ms"] or runs_ms
         if limit_ms < runs_ms and self._fails(order):
             self._after(limit_ms, lambda: self._end(order, "timeout", order["grace_ms"]))
@@ -326,7 +352,8 @@ class SimulatedGuard:
         by_itself = why == "exit"
         self._scripts.ended(self, order["event"])
         self._checker.ended(order["event"], exit_code, now_ms)
-        result = {"exit_code": exit_code, "signal": None if by_itself else 15, "duration_ms": self._lasted_ms}
+        signal = None if by_itself else 15  # SIGTERM
+        result = {"exit_code": exit_code, "signal": signal, "duration_ms": self._lasted_ms}
         self._report({"kind": "ended", "seq": order["seq"], **result, "reason": why, "late_ms": 0})
         self._queue.ended(RunEnd(exit_code, is_done=by_itself, has_exited=by_itself), now_ms)
         return self._turn()
@@ -351,7 +378,7 @@ class SimulatedGuard:
     def _fault_happens(self, kind: str) -> bool:
         context = self._context
         happens = not context.healed and self._random.random() < context.plan.faults.get(kind, 0.0)
-        context.hits[kind] += happens
+        context.hits[kind] += int(happens)  # Adding 0 makes the report list the kind.
         return happens
 
     # -- time ----------------------------------------------------------------------------------------------------------

@@ -46,7 +46,7 @@ class Operation(msgspec.Struct):
     client: bytes
     kind: Kind
     invoked: int
-    """Sequence number of its invocation."""
+    """The number of its invocation, in the history's one sequence of invocations and returns."""
     machine: str = ""
     """Name of the state machine; empty for sessions."""
     request: bytes = b""
@@ -58,7 +58,7 @@ class Operation(msgspec.Struct):
     """Position of a command in its batch, or of a query in its request."""
     ending: Ending = Ending.PENDING
     returned: int | None = None
-    """Sequence number of its return; None if it is pending or ended as UNKNOWN."""
+    """The number of its return in the history's sequence; None if it is pending or ended as UNKNOWN."""
     answer: bytes = b""
     """The answer if it ended as OK: a `requests.Answer`, followed by the result."""
     index: int = 0

@@ -3,6 +3,20 @@
 The checker sees every message, write, step, applied entry, request and answer, on all nodes. It compares each with what
 is durable and what is committed. Checks are incremental: an entry is checked when it is written, and a commit index
 when it moves. Logs are not compared in pairs, but each with one table of all entries ever written.
+
+`checked` counts how often each invariant was checked. The invariants here, by their numbers:
+
+* I1: one leader per term. I2: logs match. I3: a leader has all committed entries.
+* I4: the same entries give the same results and state. I5: a committed entry never changes.
+* I6: a committed entry is durable on a quorum. I7: what a message promises is durable.
+* I8: term, vote and indexes never go back. I9: no node is assumed to have more entries than its disk.
+* I10: only a leader commits, through an entry of its term. I11: memberships change safely.
+* I13: a read sees all that was committed. I15: a batch is applied once. I16: a snapshot restores the state.
+* I17: recovery finds what was durable. I18: a process sends nothing after its disk has failed.
+* I20: at most one answer per request. I21: queues are bounded. I23: the job runs on one node at a time.
+* I24: a transfer ends in time. I25: equal states report no difference. I26: a node handles only its own messages.
+
+A `Durable` is the simulator's model of what one disk holds. A *clone* is a second process on a copy of a node's disk.
 """
 
 from bisect import bisect_left
@@ -86,7 +100,8 @@ class Notes:
     commit_index : int
         Commit index at the last check; it may have moved since.
     matches : dict
-        Match index of each follower, as this leader last had it.
+        For each follower, as this leader last had them: its `Progress` object, and the match index in it. The index may
+        fall only if the leader has replaced the object.
     requests : dict
         By client and request id: how much was committed when each copy of the request arrived; 0 if that does not
         matter.
@@ -194,7 +209,7 @@ class InvariantChecker:
             if known is None:
                 entries[id] = (before, entry)
                 self._check_ballot(entry)
-            elif known[0] != before or known[1] != entry:
+            elif known != (before, entry):
                 raise Violation("I2", f"{process.id} has {entry} after {before}; another node has {known}")
             if entry.index != before.index + 1 or entry.term < before.term:
                 raise Violation("I2", f"{process.id} has {id} after {before}")
@@ -312,20 +327,25 @@ class InvariantChecker:
         if not waiting:
             raise Violation("I20", f"{process.id} answers {client!r}, which waits for no answer: {reply}")
         # A duplicated request is answered twice, not always in order: the later copy may be refused first.
-        floor = waiting.pop(0 if reply.outcome == Outcome.DONE else -1)
+        committed_before = waiting.pop(0 if reply.outcome == Outcome.DONE else -1)
         if not waiting:
             del process.notes.requests[client, reply.id]
-        if floor and reply.outcome == Outcome.DONE:
+        if committed_before and reply.outcome == Outcome.DONE:
             self.checked["I13"] += 1
-            if process.machines.index < floor:
+            if process.machines.index < committed_before:
                 raise Violation(
-                    "I13", f"{process.id} answers a read at index {process.machines.index}; {floor} was committed"
+                    "I13",
+                    f"{process.id} answers a read at index {process.machines.index}; {committed_before} was committed",
                 )
 
     # -- commit and apply ----------------------------------------------------------------------------------------------
 
     def check_commit(self, process: Observed) -> None:
-        """Check the newly committed entries of a node. This must be called right after the step that committed them."""
+        """Check the newly committed entries of a node. This must be called right after the step that committed them.
+
+        Entries that another node has committed before must be the same. If this node is the first to commit an entry,
+        it must be the leader, the entry must be durable on a quorum, and all newer leaders must have it.
+        """
         raft = process.raft
         notes = process.notes
         log = raft.log
@@ -334,28 +354,31 @@ class InvariantChecker:
         if upto < notes.commit_index:
             raise Violation("I8", f"the commit index of {process.id} falls from {notes.commit_index} to {upto}")
         self.checked["I5"] += 1
-        known = len(self.committed)
+        known_count = len(self.committed)
         base = log.base
-        if base.index > notes.commit_index and (base.index > known or self.committed[base.index - 1].id != base):
+        if base.index > notes.commit_index and (base.index > known_count or self.committed[base.index - 1].id != base):
             raise Violation("I5", f"{process.id} has a snapshot up to {base}, which is not committed")
         entries = log.slice(first, upto, ALL_BYTES)
         notes.commit_index = upto
         expected = self.committed[first - 1 : upto]
         if entries[: len(expected)] != expected:
+            # The first pair that differs: this node's entry, and the one that was committed before.
             differs = next((mine, theirs) for mine, theirs in zip(entries, expected, strict=False) if mine != theirs)
             raise Violation("I5", f"{process.id} commits {differs[0]}; already committed there: {differs[1]}")
-        if upto <= known:
+        if upto <= known_count:
             return
         leads = isinstance(raft.role, Leader)
         self.checked["I10"] += 1
         # A leader that commits its own removal steps down at once, so its previous role counts too.
         if not leads and notes.previous.role is not Role.LEADER:
-            raise Violation("I10", f"{process.id} commits {upto} as {raft.role.name}; the leader has committed {known}")
+            raise Violation(
+                "I10", f"{process.id} commits {upto} as {raft.role.name}; the leader has committed {known_count}"
+            )
         if leads and log.term_at(upto) != raft.term:
             raise Violation("I10", f"{process.id} leads term {raft.term} and commits {log.entry(upto).id}")
-        self.committed += entries[known + 1 - first :]
-        self._committed_in += [raft.term] * (upto - known)
-        self._check_durable_quorum(process, self.committed[known:])
+        self.committed += entries[known_count + 1 - first :]
+        self._committed_in += [raft.term] * (upto - known_count)
+        self._check_durable_quorum(process, self.committed[known_count:])
         for other in self._others(process):
             if isinstance(other.raft.role, Leader) and other.raft.term > raft.term:
                 self._check_completeness(other)
@@ -380,9 +403,13 @@ class InvariantChecker:
                 disk_ids = {**membership.disk_ids, **disk_ids}
         for voters, decided in majorities:
             disks = [self.durables.get((voter, disk_ids.get(voter, "")), []) for voter in voters if voter not in lost]
-            for entry in decided if voters else ():
-                if (holders := sum(any(disk.holds(entry) for disk in each) for each in disks)) <= len(voters) // 2:
-                    raise Violation("I6", f"{process.id} commits {entry.id}, durable on {holders} of {voters}")
+            if not voters:  # Only a joint membership has outgoing voters.
+                continue
+            for entry in decided:
+                # A voter counts if its own disk has the entry, or that of a clone.
+                durable_on = sum(any(disk.holds(entry) for disk in copies) for copies in disks)
+                if durable_on <= len(voters) // 2:
+                    raise Violation("I6", f"{process.id} commits {entry.id}, durable on {durable_on} of {voters}")
 
     def check_applied(self, process: Observed, entry: Entry, result: Result, batch: tuple[int, int] | None) -> None:
         """Check an applied entry and its result.
@@ -486,6 +513,7 @@ class InvariantChecker:
         disk_ids = raft.memberships.current.disk_ids
         for peer, progress in role.progress.items():
             known = matches.get(peer)
+            # Check a follower only if its `Progress` object or the match index in it has changed.
             if (known is None or known[0] is not progress or known[1] != progress.match_index) and peer in disk_ids:
                 self._check_match(process, peer, disk_ids[peer], progress)
 
@@ -495,10 +523,10 @@ class InvariantChecker:
         matches = process.notes.matches
         known = matches.get(peer)
         index = progress.match_index
-        held = max((each.acknowledged_index for each in self.durables.get((peer, disk_id), ())), default=0)
+        index_on_disk = max((each.acknowledged_index for each in self.durables.get((peer, disk_id), ())), default=0)
         matches[peer] = progress, index
-        if held < index:
-            raise Violation("I9", f"{process.id} has match index {index} for {peer}, whose disk has {held}")
+        if index_on_disk < index:
+            raise Violation("I9", f"{process.id} has match index {index} for {peer}, whose disk has {index_on_disk}")
         if known is not None and known[0] is progress and index < known[1]:
             raise Violation("I9", f"the match index of {peer} at {process.id} falls from {known[1]} to {index}")
 
@@ -529,6 +557,7 @@ def check_membership_change(raft: Raft, entry: Entry) -> None:
     before = _membership_before(raft, entry.index)
     if before is None or not before.voters:
         return  # The node was just added, or its log begins after the previous membership.
+    # A change may enter a joint membership, leave one, or keep the voters as they are.
     entering = new.outgoing == before.voters and not before.outgoing
     leaving = bool(before.outgoing) and not new.outgoing and new.voters == before.voters
     same = (set(new.voters), set(new.outgoing)) == (set(before.voters), set(before.outgoing))
@@ -671,7 +700,8 @@ class LeaderScripts:
         others = [run for other, run in self._runs.items() if other is not guard and not run.suspended]
         if others and self.strict:
             raise Violation("I23", f"{node} starts a script with token {token} during {others[0]}")
-        self.overlaps += bool(others)
+        if others:
+            self.overlaps += 1
         self._runs[guard] = _Run(node, token, lasting)
 
     def in_effect(self) -> list[NodeId]:
@@ -691,6 +721,7 @@ class LeaderScripts:
         """Record that a hook and all its descendants have ended. `event` is the event for which the hook ran."""
         run = self._runs.get(guard)
         undone = event in ("follower", "stop")
+        # A lasting run ends when a hook has undone its effects. Any other ends with its leader hook.
         if run is not None and (undone if run.lasting else event == "leader"):
             del self._runs[guard]
 

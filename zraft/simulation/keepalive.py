@@ -30,6 +30,7 @@ class SimulatedKeeper(Renewals):
         if self.remove(lease):
             self._client.request(Kind.WRITE, kv.MACHINE, kv.encode(kv.Revoke(lease.number)))
 
+    # `revoke` never waits here, so it also serves as the variant that must not wait.
     submit_revoke = revoke
 
     def _turn(self) -> None:

@@ -10,6 +10,11 @@ Clean stops that are still waiting for the job must end before anything else (L1
 3. In some runs the leader's disk stalls. Another node must take over (L3).
 4. The job must run on a fit node, in some runs also after a minority is cut off (L7).
 5. In some runs a steady fault follows, under which the hooks must stop restarting (L9, `rest`).
+
+L1 to L11 are the numbers of these invariants in a `Violation`, and `checked` counts how often each was checked. A node
+is *fit* if it may run the job: it is a voter with a priority above 0, is not drained, and its check and hooks work. A
+stop is *proved* once a leader knows that the job runs nowhere. An event that has become obsolete returns `STALE`, so
+that the timeline does not count it.
 """
 
 from collections.abc import Callable, Sequence
@@ -80,7 +85,7 @@ class Liveness:
         self._has_unfit = not plan.faults.keys().isdisjoint(SERVICE_FAULTS)
         """Whether nodes may be unfit to run the job in this plan."""
         # A node that should not lead waits longer before it stands for election. An unfit one adds up to one timeout.
-        extra_timeouts = RELUCTANCE_TIMEOUTS if has_reluctant else self._has_unfit
+        extra_timeouts = RELUCTANCE_TIMEOUTS if has_reluctant else int(self._has_unfit)
         self._timeout_ms = slowest * (1 + extra_timeouts)
         """The longest election timeout, in true time."""
         self._stop_grace_ms = plan.stop_grace_ms / (1 - plan.clock_drift)
@@ -110,8 +115,9 @@ class Liveness:
         if chance(self._random, 0.25):
             self.check_service(self._context.ids)
             fit = self._fit_voters(self._context.ids)
-            if fit[1:] and not any(self._context.broken.values()):
-                self._random.choice(Rest(self._simulation, fit).checks())()
+            if len(fit) > 1 and not any(self._context.broken.values()):
+                check = self._random.choice(Rest(self._simulation, fit).checks())
+                check()
 
     def _check_clean_stops(self) -> None:
         simulation = self._simulation
@@ -169,9 +175,11 @@ class Liveness:
             membership = process.raft.memberships.current
             # A vote counts only if the membership has the node's disk id. A new cluster has no disk ids yet, and all
             # votes count.
-            able = {id for id in nodes if not membership.disk_ids or simulation.nodes[id].is_registered_in(membership)}
+            counted = {
+                id for id in nodes if not membership.disk_ids or simulation.nodes[id].is_registered_in(membership)
+            }
             for voters in (membership.voters, membership.outgoing):
-                if voters and len(able & {*voters}) <= len(voters) // 2:
+                if voters and len(counted & {*voters}) <= len(voters) // 2:
                     return False
         return True
 
@@ -219,9 +227,9 @@ class Liveness:
                     self._simulation.nodes[id].stays_down = True
                     self._simulation.nodes[id].kill()
                 case "deaf":
-                    cut = [pair for pair in cut if pair[0] != id]
+                    cut = [(source, target) for source, target in cut if source != id]  # It can still send.
                 case "mute":
-                    cut = [pair for pair in cut if pair[1] != id]
+                    cut = [(source, target) for source, target in cut if target != id]  # It can still receive.
                 case "one_link":
                     peer = self._random.choice(majority)
                     cut = [pair for pair in cut if pair not in ((id, peer), (peer, id))]
@@ -263,8 +271,8 @@ class Liveness:
     def _round_ms(self) -> float:
         """Return the additional time for an election, which doubles with each term that has had no leader."""
         newest = max((process.raft.term for process in self._simulation.running()), default=0)
-        lost = max(0, newest - max(self._context.checker.leaders, default=0))
-        return ((1 << min(lost, ROUND_DOUBLINGS_MAX)) - 1) * self._timeout_ms
+        leaderless_terms = max(0, newest - max(self._context.checker.leaders, default=0))
+        return ((1 << min(leaderless_terms, ROUND_DOUBLINGS_MAX)) - 1) * self._timeout_ms
 
     def _expect(self, condition: Callable[[], object], id: str, describe: Callable[[], str]) -> None:
         """Wait for `condition`; raise a violation of the invariant `id` if it does not hold in time."""
@@ -287,8 +295,8 @@ class Liveness:
         """Return whether one of the nodes leads the newest term and accepts writes."""
         for process in self._simulation.leaders():
             role = process.raft.role
-            able = isinstance(role, Leader) and process.raft.is_established and role.transfer.current is None
-            if able and process.id in among and process.raft.term == max(self._context.checker.leaders):
+            accepts_writes = isinstance(role, Leader) and process.raft.is_established and role.transfer.current is None
+            if accepts_writes and process.id in among and process.raft.term == max(self._context.checker.leaders):
                 return True
         return False
 
@@ -331,6 +339,7 @@ class Liveness:
         """Stop the job, wait for the proof, and start it. `check_service` then expects it back."""
         context = self._context
         self._nemesis.set_stopped(is_stopped=True)
+        # Wait until delayed and duplicated requests have arrived, since one of them may start the job again.
         self._simulation.run_for(max(CLOG_MS, LATE_TIMEOUTS * context.plan.election_upper_ms))
         if not context.stops.is_stopped():
             return
@@ -386,10 +395,12 @@ class Liveness:
             backoff_ms += OTHER_BACKOFF_MAX_MS
         within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms / (1 - plan.clock_drift) + self._stop_grace_ms
         until = context.now + within
-        terms: list[int] = []
+        # One item per election timeout: the term in which the job runs on a fit node, or 0 if it does not or is being
+        # stopped. The job is steady once the same term has been seen often enough.
+        serving_terms: list[int] = []
         while fit := self._fit_voters(connected):
-            terms.append(max(0 if each.guard.is_finishing else each.scripts.serving_term for each in fit))
-            if terms[-1] and terms.count(terms[-1]) > STEADY_TIMEOUTS:
+            serving_terms.append(max(0 if each.guard.is_finishing else each.scripts.serving_term for each in fit))
+            if serving_terms[-1] and serving_terms.count(serving_terms[-1]) > STEADY_TIMEOUTS:
                 context.checker.checked["L7"] += 1
                 return
             if context.now > until:
@@ -410,8 +421,8 @@ class Liveness:
         newest = next(entry for entry in reversed(context.committed) if entry.kind == EntryKind.MEMBERSHIP)
         if len(connected) < len(context.ids) and not self._are_majority([*connected]):
             return []
-        able = {*decode_membership(newest.data).voters} & {*connected} - drained_by(context.committed)
-        return [process for process in self._simulation.running() if process.id in able and self._is_fit(process)]
+        eligible = {*decode_membership(newest.data).voters} & {*connected} - drained_by(context.committed)
+        return [process for process in self._simulation.running() if process.id in eligible and self._is_fit(process)]
 
     def _is_fit(self, process: Process) -> bool:
         plan = self._context.plan

@@ -6,6 +6,9 @@ last, and when they held the lock: until they released it, or until the product 
 that with the log.
 
 Each client is a generator, its `Program`, which yields requests and sleeps.
+
+An event that has become obsolete returns `STALE`, so that the timeline does not count it. `context.healed` is set once
+all faults have ended.
 """
 
 from collections.abc import Callable, Generator
@@ -135,6 +138,7 @@ class LockClient(SessionClient):
         self._alarm = Timer(self.process, partial(self._continue, None))
         self._is_asleep = False
         self._is_woken = False
+        """Whether the watch on the queue has fired. If it does so before the program sleeps, the sleep is skipped."""
 
     def continue_later(self) -> None:
         """Compete for the lock again after a random time."""
@@ -176,6 +180,7 @@ class LockClient(SessionClient):
             if self.is_finished:
                 return
             self._leases += 1
+            # The client's number in the high bits makes the lease number unique in the cluster.
             number = (self._number << 40) + self._leases
             sent_ms = self.context.now
             granted = yield Kind.WRITE, kv.MACHINE, kv.encode(kv.Grant(number, self._random.randint(2, 4)))
@@ -259,6 +264,8 @@ class LockClient(SessionClient):
         if self.is_finished:
             return STALE
         hold.end(self.context.now)
+        # The steps follow each other through callbacks: the last line sends the first put, whose answer calls
+        # `replace`, and the answer to the second put calls `compact`.
         put = _command(Nested(then=[Put(hold.key, b"", lease)]))
 
         def replace(answer: bytes | None) -> None:
@@ -275,4 +282,5 @@ class LockClient(SessionClient):
 
 
 def _command(steps: Nested) -> tuple[Kind, str, bytes]:
+    """Return the step that sends a transaction to the key-value store."""
     return Kind.WRITE, kv.MACHINE, encoded(steps.when, steps.then, steps.otherwise)

@@ -3,6 +3,9 @@
 A link may delay, lose, duplicate, reorder and damage messages. Without a fault it keeps their order, as TCP under
 ZeroMQ does. When a link is cut, the messages on it are lost. Messages are frames, as on the wire, so each one passes
 the codec on both ends. An address may lead to another node than the one that its sender means.
+
+A *clogged* link holds its messages back, and delivers them later. An event that has become obsolete returns `STALE`, so
+that the timeline does not count it.
 """
 
 from collections import Counter, deque
@@ -114,6 +117,7 @@ class Network:
         """Probability that any fault happens to a message."""
         bounds = [plan.faults[kind] for kind in ("drop_newest", "drop_oldest") if kind in plan.faults]
         self._capacity = min(bounds, default=float("inf"))
+        """How many messages a link holds. For these two faults, the rate in the plan is this number."""
         self._drops_oldest = plan.faults.get("drop_oldest") == self._capacity
         self._links: dict[Pair, Link] = {}
         self._receivers: dict[Name, Deliver] = {}
@@ -132,8 +136,13 @@ class Network:
     def cut_off(self, name: str, others: Iterable[str]) -> list[str]:
         """Return those of the `others` whose links to and from `name` are both cut."""
         links = self._links
-        pairs = ((links.get((name, other)), links.get((other, name)), other) for other in others)
-        return [other for there, back, other in pairs if there and back and there.cuts and back.cuts]
+        found = []
+        for other in others:
+            there = links.get((name, other))
+            back = links.get((other, name))
+            if there and back and there.cuts and back.cuts:
+                found.append(other)
+        return found
 
     def send(self, source: Name, addressee: Name, frames: list[bytes], address: Name | None = None) -> bool:
         """Send a message, to `address` if the source has one.
@@ -266,23 +275,23 @@ def partition(kind: str, names: Sequence[str], random: Random) -> list[Pair]:
     count = len(order)
     if count < 2 or (kind in ("bridge", "chain") and count < 3) or (kind == "ring" and count < 4):  # noqa: PLR2004
         return []
-    half = random.randrange(1, count)
+    split_at = random.randrange(1, count)
     middle = 1 + (count - 1) // 2
-    distances = (1,) if kind == "chain" else (1, count - 1)
+    neighbour_distances = (1,) if kind == "chain" else (1, count - 1)
     pairs: list[Pair]
     match kind:
         case "isolate":
             pairs = between(order[:1], order[1:])
         case "split":
-            pairs = between(order[:half], order[half:])
+            pairs = between(order[:split_at], order[split_at:])
         case "one_way":
-            pairs = [(one, other) for one in order[:half] for other in order[half:]]
+            pairs = [(one, other) for one in order[:split_at] for other in order[split_at:]]
         case "bridge":
-            pairs = between(order[1:middle], order[middle:])
+            pairs = between(order[1:middle], order[middle:])  # The first node is the bridge, and reaches both groups.
         case "single_link":
             pairs = between(order[:1], order[1:2])
         case _:  # In a chain or ring, only neighbours stay connected.
-            apart = [(a, b) for a, b in permutations(range(count), 2) if abs(a - b) not in distances]
+            apart = [(a, b) for a, b in permutations(range(count), 2) if abs(a - b) not in neighbour_distances]
             pairs = [(order[a], order[b]) for a, b in apart]
     return pairs
 
@@ -290,6 +299,7 @@ def partition(kind: str, names: Sequence[str], random: Random) -> list[Pair]:
 def wrong_addresses(kind: str, names: Sequence[str], random: Random) -> dict[str, str]:
     """Return a mapping from some nodes to the node that their address reaches instead. Needs at least two nodes."""
     order = random.sample(names, len(names) if kind == "rotated_addresses" else 2)
+    # Each address leads to the next node in `order`, and the last one to the first. With two nodes, that is a swap.
     reached = dict(zip(order, [*order[1:], order[0]], strict=True))
     return {order[0]: order[1]} if kind == "stale_address" else reached
 

@@ -39,11 +39,15 @@ class NewerRequests:
         """Return a range, sometimes of an old revision, or the leases."""
         if chance(self._random, 0.1):
             return kv.encode(kv.ListLeases())
-        return kv.encode(self._range(self._revision - self._random.randrange(20) if chance(self._random, 0.5) else 0))
+        if chance(self._random, 0.5):
+            revision = self._revision - self._random.randrange(20)
+        else:
+            revision = 0  # The newest.
+        return kv.encode(self._range(revision))
 
     def learn(self, operation: Operation) -> None:
         """Remember the newest revision in the answers."""
-        answer = operation.answer[1:]
+        answer = operation.answer[1:]  # The first byte is the kind of answer.
         if operation.writes and isinstance(kv.decode_command(operation.request), kv.Transaction):
             self._revision = max(self._revision, kv.decode_transaction(answer).revision)
 

@@ -4,6 +4,15 @@ The process runs the production code: `replica.replica.Replica` with everything 
 simulated disk. Only the event loop is the simulator's own; it does the same steps as that of `node.actor`. A process
 has three actors with queues between them: the event loop, the disk thread and the guard. So a disk can stall while the
 loop continues, and a loop can hang while hooks run.
+
+* A *turn* is one pass of the event loop. Its *budget* is the time that it may spend on long work, such as applying
+  entries; the rest of that work waits for the next turn.
+* A process is *paused* while a fault has stopped it, as SIGSTOP does. The plan's `pause_share` and `pause_ms` mean
+  something else: how often a budget runs out, and how long such a turn takes.
+* An event that has become obsolete returns `STALE`, so that the timeline does not count it.
+* `context.hits` counts how often each kind of fault has happened. `context.healed` is set once all faults have ended.
+* A `Violation` names an invariant. Here these are I16 (a snapshot contains the whole state), I17 (recovery finds
+  exactly what was durable) and I22 (damaged input is rejected, and nothing else raises an exception).
 """
 
 from collections import deque
@@ -108,7 +117,8 @@ class SimulatedNode:
         self.context = context
         self.id = id
         self.address = address or id
-        context.addresses += [address] if address else []
+        if address:  # Only a clone, which runs on a copy of a node's disk, has an address of its own.
+            context.addresses.append(address)
         self.hears: Callable[[PeerMessage], bool] | None = None
         self.on_power_loss: Callable[[], None] = lambda: None
         self.random = context.random.of(f"node/{self.address}")
@@ -153,14 +163,14 @@ class SimulatedNode:
         self.boots += 1
         try:
             process = self._recover()
-        except Ended:
+        except Ended:  # A fault has killed the process during a disk operation.
             self.disk = self.disk.after_kill()
             self._restart()
             return None
         except StorageError as error:
-            if isinstance(error.__cause__, OSError):
+            if isinstance(error.__cause__, OSError):  # A fault of the disk, which will end.
                 self._restart()
-            elif self.damaged_file:
+            elif self.damaged_file:  # The log may refuse a flipped bit. The node then starts without its data.
                 self.context.hits["bit_rot_refused"] += 1
                 self.wipe()
             else:
@@ -181,6 +191,7 @@ class SimulatedNode:
         fault = self.recovery_fault
         self.recovery_fault = ""
         if fault == "kill_in_recovery":
+            # The number of disk operations that succeed before the process is killed.
             self.disk.end_at = self.random.choice((0, 1, 2, 3, 5, 8, 13))
         elif fault == "read_error":
             self.disk.failing["pread"] = fault
@@ -193,7 +204,7 @@ class SimulatedNode:
             self.context.hits[fault] += 1
             raise
         finally:
-            self.disk.end_at = -1
+            self.disk.end_at = -1  # Never.
             self.disk.failing.clear()
 
     def _open_storage(self) -> Storage:
@@ -279,7 +290,10 @@ class SimulatedNode:
         self._restart()
 
     def put_disk(self, disk: Disk, durable: Durable, *, has_lost: bool) -> None:
-        """End the process, and put a copy in place of its disk; see `Durable.put_back`."""
+        """End the process, and put a copy in place of its disk. `durable` is the model of that copy.
+
+        With `has_lost`, the entries that the copy lacks count as acknowledged and lost.
+        """
         if self.process is not None:
             self._end()
         assert self.durable is not None, "the copy is one of this disk"
@@ -297,7 +311,8 @@ class SimulatedNode:
     def flip_bit(self) -> bool:
         """Kill the process and flip a bit on its disk. Return False if none runs or its last write is too new.
 
-        For 50 ms, until a slot covers it, a damaged write looks like an interrupted one. Recovery need not notice that.
+        For up to 50 ms after a write, the log has not yet recorded that the write was durable. Damage to it then looks
+        like an interrupted write, so recovery need not notice it.
         """
         if self.process is None or not self.process.disk_thread.is_settled:
             return False
@@ -338,6 +353,10 @@ class SimulatedNode:
 class Process:
     """A process of a node, from recovery to its end.
 
+    Messages, reports of the guard and `call_soon` only fill queues, and call `wake`. That plans a turn, in which
+    `_turn` empties the queues. A clean stop has two phases: first `awaits_job` is set while the job finishes, and then
+    `_stop_by` while leadership is transferred.
+
     Attributes
     ----------
     notes : Notes
@@ -374,6 +393,7 @@ class Process:
         self.ended = False
         self.rejected = 0
         self.log_lines: deque[tuple[float, str]] = deque(maxlen=LOG_LINES_KEPT)
+        # The input of the next turn. A message is its source, its frames, whether it is damaged, and its addressee.
         self._from_peers: deque[tuple[Name, list[bytes], bool, Name]] = deque()
         self._from_clients: deque[tuple[Name, list[bytes], bool, Name]] = deque()
         self._addressee = Addressee(self.id, self.clock.now_ms, partial(self._log, "WARNING"))
@@ -382,6 +402,7 @@ class Process:
         self._turn_at = NEVER
         """When the next turn is planned."""
         self._busy_until = 0.0
+        """The earliest time of the next turn. This simulates the time that the last turn took."""
         self.awaits_job = False
         """Whether a clean stop waits for the job to finish."""
         self._stop_by: float | None = None
@@ -391,8 +412,9 @@ class Process:
         self.guard = self._start_guard()
         self._check = self._create_check() if context.plan.has_check else None
         self._scheduler = HookScheduler(self._hook_settings())
-        self._pauses = context.random.of(f"pauses/{node.address}")
-        self._has_paused = False
+        self._delay_random = context.random.of(f"pauses/{node.address}")
+        """Draws when a budget runs out, and by how much the next turn is delayed."""
+        self._is_budget_spent = False
         """Whether a budget was spent in this turn."""
         self.state_machines = context.mount()
         self.machines = CheckedMachines(
@@ -412,7 +434,7 @@ class Process:
             timeline=context.timeline,
             plan=context.plan,
             random=context.random.of(f"disk/{self.address}"),
-            ring=self.wake,
+            ring=self.wake,  # Called when the thread has results.
             shared_delay_ms=lambda: context.sync_delay_ms,
         )
 
@@ -444,8 +466,10 @@ class Process:
     def _configured_addresses(self) -> Addresses:
         is_joined = self.context.plan.has_joined_hosts
         own = {self.id: endpoints_at(self.address)}
-        first = {id: endpoints_at(id) for id in self.context.voters}
-        return Addresses(own, own, recorded=first) if is_joined else Addresses(first | own)
+        first_voters = {id: endpoints_at(id) for id in self.context.voters}
+        if is_joined:  # The configuration has only this node's address. The others are recorded in the log.
+            return Addresses(own, own, recorded=first_voters)
+        return Addresses(first_voters | own)
 
     def address_of(self, node: NodeId) -> str | None:
         """Return where this process sends messages for `node`, as a real node does; None without a connection."""
@@ -499,8 +523,8 @@ class Process:
         """Return a time budget for one turn. It runs out at a random point, since work takes no virtual time."""
 
         def is_late() -> bool:
-            is_spent = chance(self._pauses, self.context.plan.pause_share)
-            self._has_paused = self._has_paused or is_spent
+            is_spent = chance(self._delay_random, self.context.plan.pause_share)
+            self._is_budget_spent = self._is_budget_spent or is_spent
             return is_spent
 
         return is_late
@@ -565,12 +589,17 @@ class Process:
         self.wake()
 
     def stop(self) -> None:
-        """Start a clean stop: let the job finish, transfer leadership, end hooks, exit."""
+        """Start or continue a clean stop: let the job finish, transfer leadership, end hooks, exit.
+
+        The first call may only begin the wait for the job. A second call ends that wait. It comes from `_turn` when
+        the job has finished, or from a fault that stands for a second signal.
+        """
         if self.paused or self.ended or self._stop_by is not None:
             return
-        # A second signal ends the wait.
-        self.awaits_job = not self.awaits_job and self.replica.placement.finish_before_shutdown()
         if self.awaits_job:
+            self.awaits_job = False
+        elif self.replica.placement.finish_before_shutdown():
+            self.awaits_job = True
             self.wake()
             return
         self._stop_by = self.context.timeline.now
@@ -581,13 +610,18 @@ class Process:
     # -- the event loop ------------------------------------------------------------------------------------------------
 
     def _turn(self) -> object:
-        """Run one turn of the event loop, check the invariants, and schedule the next turn."""
+        """Run one turn of the event loop.
+
+        The steps are: handle all input; let the replica work; check the invariants; draw how long the turn took;
+        continue a clean stop; plan the next turn.
+        """
         timeline = self.context.timeline
+        # If `_turn_at` differs, `wake` has replaced this turn by an earlier one.
         if self.ended or self.paused or self._turn_at != timeline.now:
             return STALE
         self._turn_at = NEVER
         replica = self.replica
-        handled = 1
+        handled = 1  # Units of work: one for the turn itself, and one for each message.
         try:
             replica.tick()
             replica.disk_done()
@@ -610,10 +644,10 @@ class Process:
         self._check_stop()
         self._busy_until = timeline.now + self.context.plan.turn_ms * self.slowness * handled
         if self.context.cpu_wait_ms:
-            self._busy_until += self._pauses.uniform(0, self.context.cpu_wait_ms)
-        if self._has_paused and not self.context.healed:  # So that events can arrive while work is unfinished.
-            self._busy_until += self._pauses.expovariate(1 / self.context.plan.pause_ms)
-        self._has_paused = False
+            self._busy_until += self._delay_random.uniform(0, self.context.cpu_wait_ms)
+        if self._is_budget_spent and not self.context.healed:  # So that events can arrive while work is unfinished.
+            self._busy_until += self._delay_random.expovariate(1 / self.context.plan.pause_ms)
+        self._is_budget_spent = False
         if self.awaits_job and not replica.placement.finish_before_shutdown():
             self.stop()
         elif self._stop_by is not None and (self.raft.leader != self.id or timeline.now >= self._stop_by):
@@ -624,6 +658,7 @@ class Process:
         return None
 
     def _plan_next_turn(self) -> None:
+        """Plan a turn at once if work is left, and otherwise for the next deadline."""
         if self.replica.busy or self._from_peers or self._from_clients:
             self.wake()
             return
@@ -634,6 +669,7 @@ class Process:
             self.wake(self._stop_by)
 
     def _handle_peers(self) -> int:
+        """Handle queued messages of other nodes, and return their number."""
         count = min(len(self._from_peers), MESSAGES_PER_TURN_MAX)
         for _ in range(count):
             source, frames, damaged, addressee = self._from_peers.popleft()
@@ -662,6 +698,7 @@ class Process:
             self._links[node] = address
 
     def _handle_clients(self) -> int:
+        """Handle queued requests of clients, and return their number."""
         count = min(len(self._from_clients), MESSAGES_PER_TURN_MAX)
         for _ in range(count):
             source, frames, damaged, _ = self._from_clients.popleft()  # Any node will do for these clients.
@@ -718,9 +755,11 @@ class CheckedNetwork:
         process.checker.check_message(process, target, message)
         if isinstance(message, Inquiry):
             process.checker.check_findings(process, message)
-        if self._encoded[0] is not message:
-            self._encoded = message, process.codec.encode(message)
-        return self._network.send(process.address, target, self._encoded[1], address)
+        last_message, frames = self._encoded
+        if last_message is not message:
+            frames = process.codec.encode(message)
+            self._encoded = message, frames
+        return self._network.send(process.address, target, frames, address)
 
     def set_generation(self, generation: Generation, *, has_served: bool) -> None:
         """Mark later messages to nodes with this generation."""
@@ -735,6 +774,7 @@ class CheckedNetwork:
             return
         process.checker.check_reply(process, client, reply)
         frames = process.codec.encode(reply)
+        # The client looks up, by the body frame, at which entry the node answered. The checkers need that.
         process.context.answered_at[client, frames[1]] = process.machines.term, process.machines.index
         self._network.send(process.address, client, frames)
 
@@ -802,11 +842,12 @@ class CheckedMachines(Machines):
         self.process.checker.states.check_restored(self.process)
 
     def _apply_batch(self, batch: Batch, entry: Entry) -> Work[Result]:
-        if batch.session != OWN_SESSION:
+        if batch.session != OWN_SESSION:  # The cluster's own commands have no client session.
             self._carried_out = (batch.session, batch.sequence)
         return super()._apply_batch(batch, entry)
 
     def _apply_next(self, batch: Batch, at: Applied, answers: Any) -> Work[bytes]:
+        """Apply the next command of a batch, and record it if it is for the user's machine."""
         if batch.machine == USER_MACHINE:  # Without a `Watch`, each command comes here.
             number = len(answers.given)
             self.process.context.own_commands.setdefault((at.index, number), (batch.commands[number], at))
@@ -815,7 +856,7 @@ class CheckedMachines(Machines):
 
 def _machine_failed(name: str, error: BaseException) -> None:
     if name == USER_MACHINE:
-        return  # Its exception is the result, equal on every node; see `zraft.machines.machine`.
+        return  # A user's machine may raise: the exception is the command's result, and is equal on every node.
     raise Violation("I22", f"the state machine {name} raised {error!r}")
 
 

@@ -27,7 +27,7 @@ class WatchedProcess(Protocol):
 
     @property
     def paused(self) -> bool:
-        """Whether it is suspended."""
+        """Whether a fault has stopped it, as SIGSTOP does."""
 
     @property
     def ended(self) -> bool:
@@ -102,6 +102,7 @@ class Observer:
                     process.publish_status()
 
     def _add(self, node: NodeId, kind: str, body: ProcessEvent | ViolationEvent) -> None:
+        """Record an event that the observer itself reports about `node`; ``--`` stands for no node."""
         self._count += 1
         now_ms = int(self._timeline.now)
         self.emit(Event(1, CLUSTER, node, "observer", self._count, now_ms, 0, None, kind, msgspec.to_builtins(body)))

@@ -263,29 +263,29 @@ def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = 
     allowed = _allowed(faults)
     seeded = SeededRandom(seed)
     random = seeded.of("plan")
-    service = seeded.of("plan/service")
-    lower = log_uniform(random, 100, 1_000)
-    upper = lower * log_uniform(random, 1.1, 6)
-    drawn = random.choice((1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 7))
+    service_random = seeded.of("plan/service")
+    election_lower_ms = log_uniform(random, 100, 1_000)
+    election_upper_ms = election_lower_ms * log_uniform(random, 1.1, 6)
+    drawn_nodes = random.choice((1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 7))
     clients = random.choice((1, 2, 3, 5, 8, 13, 20))
-    count = nodes or drawn
+    count = nodes or drawn_nodes
     spare = random.choice((0, 1, 1, 2))
     return Plan(
         seed=seed,
         nodes=count,
         spare=spare,
-        faults=_faults(seeded, allowed, upper),
+        faults=_faults(seeded, allowed, election_upper_ms),
         events=int(log_uniform(random, 8_000, 32_000)),
         safety_ms=300_000.0,
-        election_lower_ms=lower,
-        election_upper_ms=upper,
-        heartbeat_ms=lower / random.uniform(3, 10),
-        delay_min_ms=random.uniform(0, lower / 50),
-        delay_mean_ms=log_uniform(random, 0.2, lower / 30),
-        sync_ms=log_uniform(random, 0.1, lower / 30),
+        election_lower_ms=election_lower_ms,
+        election_upper_ms=election_upper_ms,
+        heartbeat_ms=election_lower_ms / random.uniform(3, 10),
+        delay_min_ms=random.uniform(0, election_lower_ms / 50),
+        delay_mean_ms=log_uniform(random, 0.2, election_lower_ms / 30),
+        sync_ms=log_uniform(random, 0.1, election_lower_ms / 30),
         immediate_writes=random.choice((0.0, 0.5, 0.95)),
         turn_ms=log_uniform(random, 0.01, 0.5),
-        disk_stall_ms=int(upper * random.choice((0.5, 1, 3))),
+        disk_stall_ms=int(election_upper_ms * random.choice((0.5, 1, 3))),
         segment_bytes=int(log_uniform(random, 256, 256 << 10)),
         append_bytes_max=random.choice((1, 200, 256 << 10, 256 << 10)),
         apply_bytes_max=random.choice((1, 200, 256 << 10, 256 << 10)),
@@ -296,23 +296,23 @@ def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = 
         digest_entries=random.choice((20, 50, 100)),
         snapshot_bytes=int(log_uniform(random, 300, 64 << 10)),
         piece_bytes=int(log_uniform(random, 50, 16 << 10)),
-        session_ttl_ms=int(upper * log_uniform(random, 5, 500)),
+        session_ttl_ms=int(election_upper_ms * log_uniform(random, 5, 500)),
         clients=clients,
         keys=random.choice((1, 2, 3, 5, 10, 20)),
-        client_think_ms=clients * upper * log_uniform(random, 0.03, 1),
-        client_timeout_ms=upper * random.uniform(0.5, 4),
-        leader_mode=random.choice((service.choice(("any", None, None)), "oneshot", "service")),
+        client_think_ms=clients * election_upper_ms * log_uniform(random, 0.03, 1),
+        client_timeout_ms=election_upper_ms * random.uniform(0.5, 4),
+        leader_mode=random.choice((service_random.choice(("any", None, None)), "oneshot", "service")),
         yield_timeouts=random.choice((0.5, 1, 1, 3)),
         machine=machine,
         pause_share=random.choice((0.0, 0.01, 0.05, 0.2)),
-        pause_ms=log_uniform(random, 0.1, lower / 30),
+        pause_ms=log_uniform(random, 0.1, election_lower_ms / 30),
         has_joined_hosts=chance(random, 0.5),
-        grace_ms=LONG_GRACE_MS if chance(service, 0.25) else GRACE_MS,
-        is_check_required=chance(service, 0.5),
-        check_timeouts=log_uniform(service, 0.3, 2),
-        check_rise=service.choice((1, 2)),
-        check_fall=service.choice((1, 2, 3)),
-        check_start_period_ms=int(upper * service.choice((0, 0, 3))),
+        grace_ms=LONG_GRACE_MS if chance(service_random, 0.25) else GRACE_MS,
+        is_check_required=chance(service_random, 0.5),
+        check_timeouts=log_uniform(service_random, 0.3, 2),
+        check_rise=service_random.choice((1, 2)),
+        check_fall=service_random.choice((1, 2, 3)),
+        check_start_period_ms=int(election_upper_ms * service_random.choice((0, 0, 3))),
     )
 
 
@@ -337,10 +337,11 @@ def _faults(seeded: SeededRandom, allowed: list[str], upper_ms: float) -> dict[s
     Each kind has its own random generator, so the rate of one does not depend on which others are allowed.
     """
     found = {}
-    calm = log_uniform(seeded.of("plan/calm"), 0.7, 4)
+    # One factor for the whole plan makes its timed faults rarer or more frequent.
+    interval_factor = log_uniform(seeded.of("plan/calm"), 0.7, 4)
     for kind in KINDS:
         random = seeded.of(f"plan/{kind}")
-        drawn = chance(random, 0.15 if kind in LASTING_FAULTS else 0.5)  # Little else happens in a slow cluster.
+        is_drawn = chance(random, 0.15 if kind in LASTING_FAULTS else 0.5)  # Little else happens in a slow cluster.
         if kind in MESSAGE_FAULTS:
             rate_max = {"loss": 0.2, "duplicate": 0.3}.get(kind, 0.05)
             rate = log_uniform(random, 0.001, rate_max)
@@ -354,9 +355,9 @@ def _faults(seeded: SeededRandom, allowed: list[str], upper_ms: float) -> dict[s
             rate = upper_ms * log_uniform(random, 2, 20)
         else:
             # These are often impossible when their time comes, so they are tried more often.
-            often = 3 if kind in (*COMMAND_FAULTS, *COPY_FAULTS, "wipe", "bit_rot") else 1
-            rate = upper_ms * calm * log_uniform(random, 5, 50) / often
-        if drawn and kind in allowed:
+            frequency_factor = 3 if kind in (*COMMAND_FAULTS, *COPY_FAULTS, "wipe", "bit_rot") else 1
+            rate = upper_ms * interval_factor * log_uniform(random, 5, 50) / frequency_factor
+        if is_drawn and kind in allowed:
             found[kind] = rate
     return found
 

@@ -2,6 +2,9 @@
 
 One node gets a fault that does not end, while another could run the job. Hooks may then start a few more times, but the
 job must not keep moving or restarting.
+
+L9 is the number of that invariant. A process's `scripts.serving_term` is the term in which it runs the job, or 0.
+`context.broken` has, for each node, the hooks and checks that fail there.
 """
 
 from collections.abc import Callable
@@ -30,6 +33,7 @@ class Rest:
         self._context = simulation.context
         self._fit = fit
         self._preferred = max(fit, key=lambda each: (self._context.priority_of(each.id), each.scripts.serving_term))
+        """The node with the highest priority; among equals, the one that runs the job."""
 
     def checks(self) -> list[Callable[[], None]]:
         """Return the checks that the plan allows."""
@@ -46,7 +50,8 @@ class Rest:
         self._context.broken[victim.id].add("leader")
         for leader in self._simulation.leaders():
             leader.call_soon(partial(_transfer, leader, None if leader is victim else victim.id))
-        # Until then the faulty node may rightly try again: the others may be in the backoff of an earlier failure.
+        # Count only once another node runs the job. Before that the faulty node may rightly try again, because the
+        # others may be in the backoff of an earlier failure.
         if self._simulation.run_until(lambda: self._other_serves(victim), self._watched_ms):
             self._watch(victim, "leader", "its leader script always fails")
 

@@ -8,6 +8,8 @@ Some kinds of faults need a cluster of their own, which runs after the main one.
 
 A user's state machine is first tested alone, in a `Trial`. If the cluster fails after that, a second trial looks for
 the cause in the commands that the cluster has applied.
+
+Codes such as C1 and I14 are the numbers of invariants, which `violation` lists.
 """
 
 import os
@@ -59,7 +61,7 @@ class Report(msgspec.Struct, frozen=True):
     operations: int = 0
     """Number of operations that clients invoked."""
     judged: int = 0
-    """Number of operations that both checkers have judged."""
+    """Number of operations that both the log checker and the linearizability checker have judged."""
     undecided: int = 0
     """Number of keys for which the linearizability checker gave up."""
     violation: str = ""
@@ -84,7 +86,11 @@ def run(plan: Plan, record: Record | None = None) -> Report:
         return _run_cluster(simulation)
     trial = Trial(plan.machine, plan.seed)
     finding = trial.run()
-    report = _run_cluster(simulation) if finding is None or record is not None else Report(plan.seed)
+    # After a finding the cluster need not run, unless the caller wants its events.
+    if finding is None or record is not None:
+        report = _run_cluster(simulation)
+    else:
+        report = Report(plan.seed)
     if finding is None:
         steps = [Step(*each) for each in simulation.context.own_commands.values()]
         if report.broken:
@@ -127,7 +133,7 @@ def _run_cluster(simulation: Simulation) -> Report:
     except Violation as error:
         violation = str(error)
         broken = error.id
-    except Broken as error:
+    except Broken as error:  # From the Raft core's checks of its own state.
         violation = str(error)
         broken = "core"
     except Exception as error:  # noqa: BLE001 - an exception in the simulated code is a finding
@@ -220,8 +226,8 @@ def _judge_coordination(simulation: Simulation, workload: Workload, judgement: J
     leases.check_keys(store.space)
     leases.check_queue(store.space)
     history = store.space.history
-    forgotten = 0 if history is None else max(history.first, history.compacted)
-    checked["C4"] = watches.check(workload.watch_clients, judgement.changes, forgotten)
+    forgotten_before = 0 if history is None else max(history.first, history.compacted)
+    checked["C4"] = watches.check(workload.watch_clients, judgement.changes, forgotten_before)
     checked["C5"] = leases.check_holders(holds)
     leases.check_removals(holds, judgement.changes)
 

@@ -2,6 +2,13 @@
 
 It knows the plan, the committed log and how hooks have ended. It uses neither `wire.fitness` nor `GuardLeases`, so
 that it does not share their mistakes. `invariants.LeaderScripts` compares the hooks of different processes.
+
+The invariants, which `checked` counts by these numbers:
+
+* I32: no node starts the leader hook with priority 0, while drained, or before its required check has passed.
+* I33: no hook is told that a node of priority 0 leads.
+* I34: a script lease is released only after the leader hook has ended, and after a *cleanup* that is due has succeeded
+  or used up its retries. The cleanup is the run of the follower hook that undoes the leader hook's effects.
 """
 
 from collections import Counter
@@ -62,7 +69,8 @@ class ScriptChecker:
         if self._leader_runs:
             self.serving_term = int(order["env"]["ZRAFT_TERM"])
             self.has_failed_to_follow = False
-            # A clone reports under the name of the lease holder, and knows nothing of that node's cleanup.
+            # "afterwards" is the order for the cleanup. It is not required in a plan with clones, because a clone
+            # reports under the name of the lease holder, and knows nothing of that node's cleanup.
             needs_cleanup = bool(order.get("afterwards")) and "clone" not in self._context.plan.faults
             self._context.stops.leader_started(self._node, needs_cleanup=needs_cleanup)
         elif order["event"] == "follower":
@@ -77,11 +85,14 @@ class ScriptChecker:
             if exit_code != 0 or plan.leader_mode == "service":
                 self.serving_term = 0
             if plan.leader_mode == "oneshot" or (plan.leader_mode is None and exit_code is not None):
-                self._release_from = inf
+                self._release_from = inf  # The hook may have left effects, so a cleanup is due.
         elif event == "leader_changed":
             self.has_failed_to_follow = exit_code != 0
         elif event == "follower" and exit_code is not None:
-            self._release_from = min(self._release_from, now_ms + plan.grace_ms) if exit_code else -inf
+            if exit_code:  # A failed cleanup is retried for `grace_ms` after its first failure.
+                self._release_from = min(self._release_from, now_ms + plan.grace_ms)
+            else:
+                self._release_from = -inf
             if exit_code == 0:
                 self._context.stops.uncleaned.discard(self._node)
 
@@ -99,5 +110,8 @@ def drained_by(entries: Iterable[Entry]) -> set[NodeId]:
         if entry.kind == EntryKind.MEMBERSHIP:
             drained &= {*decode_membership(entry.data).members}
         elif entry.kind == EntryKind.SCRIPT_LEASE and isinstance(change := read_entry(entry.data), Drain):
-            drained = drained | {change.node} if change.is_drained else drained - {change.node}
+            if change.is_drained:
+                drained = drained | {change.node}
+            else:
+                drained = drained - {change.node}
     return drained

@@ -3,6 +3,10 @@
 The clients of `clients` are written for the simulator alone: they do more than a real client would, such as several
 requests at once in one session. This one shows that the product's client keeps its promises: ``Unavailable`` means
 that nothing happened, and no command is applied twice, even if connections break, sessions expire or answers are lost.
+
+A *call* is one command or query of the user. The session groups calls into *requests*, and sends each in one or more
+*attempts*. An event that has become obsolete returns `STALE`, so that the timeline does not count it. That is unrelated
+to a stale read (`Kind.STALE`).
 """
 
 import itertools
@@ -25,6 +29,7 @@ from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import Batch, From, Reply
 
 Requests = tuple[Kind, tuple[str, list[bytes]]]
+"""READ or WRITE, and the name of a state machine with the queries or commands for it."""
 TIMEOUTS = (0.1, 30.0)
 """The range of a call's timeout, as multiples of the timeout of one attempt."""
 PATIENT_TIMEOUTS = (1.0, 30.0)
@@ -144,7 +149,8 @@ class SessionClient:
         self._calls[call] = None
         call.add_done_callback(self._ended)
         reads = self._session.queue_of(machine, source)
-        (self._session.writes if kind is Kind.WRITE else reads).append(call)
+        queue = self._session.writes if kind is Kind.WRITE else reads
+        queue.append(call)
         return call
 
     def _ended(self, call: Any) -> None:
@@ -209,15 +215,15 @@ class SessionClient:
 
     def _sleep(self) -> None:
         """Set the timer for the session's next deadline."""
-        at = self._session.wakes_at()
-        if at is None:
+        wakes_at_s = self._session.wakes_at()
+        if wakes_at_s is None:
             self._timer.set(None)
             return
         # A real client is told of broken connections. Here it looks for nodes without a process.
-        awaited = bool(self._session.awaited_nodes())
-        soon = self.context.now + self.context.plan.client_timeout_ms / 4
-        due = min(at * 1_000, soon) if awaited else at * 1_000
-        self._timer.set(max(due, self.context.now + 0.001))
+        awaits_answer = bool(self._session.awaited_nodes())
+        soon_ms = self.context.now + self.context.plan.client_timeout_ms / 4
+        due_ms = min(wakes_at_s * 1_000, soon_ms) if awaits_answer else wakes_at_s * 1_000
+        self._timer.set(max(due_ms, self.context.now + 0.001))
 
     def _on_timer(self) -> None:
         """Detect broken connections, expire calls, and send what is due."""
@@ -234,6 +240,7 @@ class SessionClient:
             return  # The reply is damaged; the attempt will time out.
         if reply.id not in self._asked:
             raise Violation("I20", f"{self.name.decode()} receives {reply} without a request")
+        # The node has recorded, by the body frame, at which entry it gave this answer.
         self._place = self.context.answered_at[self.name, frames[1]]
         self._session.received(self._asked[reply.id], reply, self._now_s)
         self._session.expire(self._now_s)

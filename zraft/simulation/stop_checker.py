@@ -2,6 +2,8 @@
 
 A stop is *proved* once a leader knows that the job runs nowhere. The command then reports success. From that moment
 until the next start, no leader hook may run, and the last lease holder must have cleaned up.
+
+To *clean up* is to run the follower hook with success. I35 is the number of the invariant.
 """
 
 from zraft.raft.types import EntryKind, Index, NodeId

@@ -2,6 +2,8 @@
 
 Virtual time is a heap of planned events. An event takes no time: `now` changes only when the next event is taken off
 the heap. Events with the same time happen in the order in which they were planned.
+
+The *trace* is a hash over all events that have happened. Two runs with the same trace have behaved the same.
 """
 
 from collections.abc import Callable
@@ -14,6 +16,7 @@ from typing import Final
 Action = Callable[[], object]
 """What an event does. It returns `STALE` if it has become obsolete and did nothing."""
 STALE: Final = "stale"
+"""The result of an obsolete event, such as a timer that was reset. It is neither counted nor added to the trace."""
 SAMPLE_EVENTS: Final = 1_000
 """The trace is sampled every this many events, to show where two runs begin to differ."""
 _stamp = Struct("<dQ").pack
@@ -37,7 +40,9 @@ class Timeline:
         self.events = 0
         self.samples: list[str] = []
         self._heap: list[tuple[float, int, Action]] = []
+        """Each planned event as its time, its number and its action."""
         self._planned = 0
+        """How many events were ever planned. Their numbers order events with the same time."""
         self._trace = blake2b(digest_size=8)
         self.note = self._trace.update
         """Adds bytes to the trace. They must be the same in each run of a seed."""

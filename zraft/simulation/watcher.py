@@ -3,6 +3,8 @@
 It drives the product's `WatchQueries` in virtual time, as `zraft.client.watching.watcher.Watcher` does.
 
 All watches of a process share one long-running query to one node, which is replaced when the watches change.
+
+An event that has become obsolete returns `STALE`, so that the timeline does not count it.
 """
 
 from zraft.client.calls.operations import Program
@@ -33,6 +35,7 @@ class SimulatedWatcher:
         """The number of the last query to the previous node. Replies up to it belong to a closed connection."""
         self._ask_timer = Timer(process, self._ask)
         self._silence_timer = Timer(process, self._switch_node)
+        """Fires if the node has not answered for too long."""
         process.attach(self._name, self._receive)
 
     def watch(self, start: bytes, end: bytes, first: int, *, previous: bool) -> Watch:
@@ -58,7 +61,7 @@ class SimulatedWatcher:
     def catch_up(self, watch: Watch) -> Program[int]:
         """Ask again, and return how far a watch has come so far: no call can wait in virtual time."""
         self.ask_again()
-        yield from ()
+        yield from ()  # The caller expects a generator, but there is nothing to wait for.
         return watch.next - 1
 
     def _ask(self) -> object:
@@ -94,12 +97,12 @@ class SimulatedWatcher:
             reply: Reply = self._codec.decode(frames, REPLY_KINDS).message
             if reply.id <= self._last_closed_query:
                 return
-            rest = self._queries.received(reply)
+            follow_up_query = self._queries.received(reply)
         except (Unavailable, ProtocolError):
             self._switch_node()
             return
-        if rest is not None:
-            self._send(rest)
+        if follow_up_query is not None:
+            self._send(follow_up_query)
         elif not self._queries.is_waiting:
             self._silence_timer.set(None)
             self._ask()

@@ -7,6 +7,8 @@ There are five. Each uses other information, and none shares code with the parts
 - `tokens` uses only the final state of the nodes (C3).
 - `watches` compares what clients have seen with all changes (C4).
 - `leases` compares the ends of leases, and the lock holders, with what clients were promised (I14, C5).
+
+The codes in parentheses are the numbers of the invariants, as in the message of a `Violation`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -67,17 +69,17 @@ def judge(
     """
     checker = LogChecker(operations, log, machines)
     checker.check()
-    calls = by_key(operations, checker.places)
+    calls_by_key = by_key(operations, checker.places)
     verdicts = {}
-    for (machine, key), each in calls.items():
-        verdicts[machine, key] = verdict = linearizability.judge(each)
+    for (machine, key), calls_on_key in calls_by_key.items():
+        verdicts[machine, key] = verdict = linearizability.judge(calls_on_key)
         if verdict is Verdict.ILLEGAL:
-            found = describe(linearizability.culprit(each).operation)
+            found = describe(linearizability.culprit(calls_on_key).operation)
             raise Violation("C2", f"no order explains the operations on {key!r} of {machine} up to this one: {found}")
     legal = [key for key, verdict in verdicts.items() if verdict is Verdict.LEGAL]
     return Judgement(
         operations=len(operations),
-        both=sum(len(calls[key]) for key in legal),
+        both=sum(len(calls_by_key[key]) for key in legal),
         keys=len(legal),
         undecided=len(verdicts) - len(legal),
         tokens=_check_final_states(operations, checker, states or {}),
@@ -93,6 +95,7 @@ def _check_final_states(operations: Sequence[Operation], checker: LogChecker, st
         for name, digest in expected.items():
             if digest_of(machines[name].snapshot()) != digest:
                 raise Violation("C1", f"the state machine {name} on {node} differs from that of the replayed log")
+    # Check the lists of each node; if there is no node, those of the replay.
     lists = [machines[LISTS_MACHINE] for machines in states.values()] or [checker.machines[LISTS_MACHINE]]
     count = 0
     for each in lists:

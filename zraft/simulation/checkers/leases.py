@@ -2,6 +2,9 @@
 
 The clients have noted what they were promised, in true time. The log has the end of each lease, and `applied_at` says
 when a node first carried that out.
+
+I14 and C5 are the numbers of these invariants: I14 for leases, and C5 for the lock. A *token* is the fencing token of a
+lock holder, which is the revision that created its key.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -26,15 +29,15 @@ def check_expiries(
 
     `applied_at` says when each committed entry was first applied, and `drift` how wrong the rate of a clock may be.
     """
-    last: dict[int, Promise] = {}
+    newest_promises: dict[int, Promise] = {}
     for each in promises:
-        if each.lease not in last or each.sent_ms > last[each.lease].sent_ms:
-            last[each.lease] = each
-    ended = [
-        (lease, applied_at[entry.index]) for entry in log for lease in _expired(entry) if entry.index in applied_at
-    ]
+        if each.lease not in newest_promises or each.sent_ms > newest_promises[each.lease].sent_ms:
+            newest_promises[each.lease] = each
+    ended: list[tuple[int, float]] = []
+    for entry in log:
+        ended += [(lease, applied_at[entry.index]) for lease in _expired(entry) if entry.index in applied_at]
     for lease, at_ms in ended:
-        promise = last.get(lease)
+        promise = newest_promises.get(lease)
         if promise is not None and at_ms < promise.sent_ms + promise.ttl_ms / (1 + drift):
             raise Violation(
                 "I14",

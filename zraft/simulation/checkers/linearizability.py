@@ -13,6 +13,9 @@ hints it takes longer, but the verdict is the same.
 
 The models of the state machines are written from what the machines promise, and share only the encoding with them. Each
 model has a single key: a history is linearizable if it is for each key (Herlihy and Wing 1990, theorem 1).
+
+C2 is the number of the invariant. An operation is *ended* if it has returned, and *open* if it never did. Times are
+numbers in the history's sequence of invocations and returns.
 """
 
 from collections import defaultdict
@@ -138,7 +141,7 @@ class _Search:
     """One search for a linearization of the calls on one key.
 
     Operations are numbered in the order of their invocation: those with a return from 0 up, and the others from -1
-    down.
+    down. So for a negative number, ``~number`` is the position in `_open`: 0 for -1, 1 for -2, and so on.
     """
 
     def __init__(self, calls: Sequence[Call]) -> None:
@@ -152,10 +155,14 @@ class _Search:
         return self._ended[number] if number >= 0 else self._open[~number]
 
     def run(self, steps_max: int) -> Verdict:
-        """Search until all operations with a return are done, no order is left, or the limit is reached."""
+        """Search until all operations with a return are done, no order is left, or the limit is reached.
+
+        This is a depth-first search. `path` is its stack, and `seen` has the points that need no second visit.
+        """
         count = len(self._ended)
         seen: set[Mark] = set()
-        path = [self._point((0, 0, 0, ()), 0, 0)]
+        nothing_done: Mark = (0, 0, 0, ())
+        path = [self._point(nothing_done, hinted=0, returned=0)]
         steps = 0
         while path[-1].first < count:
             here = path[-1]
@@ -176,6 +183,7 @@ class _Search:
             open_ = here.open
             if number >= 0:
                 ahead |= 1 << (number - first)
+                # Move `first` past the operations that are done, so that equal sets of operations have equal marks.
                 while ahead & 1:
                     first = first + 1
                     ahead = ahead >> 1
@@ -199,16 +207,19 @@ class _Search:
 
     def _candidates(self, here: _Point) -> Iterator[int]:
         """Yield the operations invoked before the earliest outstanding return, the one with the next hint first."""
-        limit = NEVER if here.returned == len(self.by_return) else self._ended[self.by_return[here.returned]].returned
+        if here.returned == len(self.by_return):
+            limit = NEVER
+        else:
+            limit = self._ended[self.by_return[here.returned]].returned
         favourite = self.by_hint[here.hinted] if here.hinted < len(self.by_hint) else None
         if favourite is not None and self._call(favourite).invoked < limit:
             yield favourite
-        others = [
-            number
-            for numbers in (range(here.first, len(self._ended)), (~place for place in range(len(self._open))))
-            for number in takewhile(lambda number: self._call(number).invoked < limit, numbers)
-            if number != favourite and not here.has(number)
-        ]
+        ended_numbers = range(here.first, len(self._ended))
+        open_numbers = (~place for place in range(len(self._open)))
+        others: list[int] = []
+        for numbers in (ended_numbers, open_numbers):  # Each is in the order of invocation.
+            in_time = takewhile(lambda number: self._call(number).invoked < limit, numbers)
+            others += [number for number in in_time if number != favourite and not here.has(number)]
         yield from sorted(others, key=lambda number: self._call(number).hint)
 
 
@@ -263,7 +274,7 @@ def _impossible(state: State) -> None:
 
 def _answer(operation: Operation) -> bytes | None:
     """Return the machine's answer; None if it is unknown."""
-    return operation.answer[1:] if operation.is_ok else None
+    return operation.answer[1:] if operation.is_ok else None  # The first byte is the kind of answer.
 
 
 # -- model of the key-value store: () without the key, otherwise its value and version ---------------------------------
@@ -316,7 +327,7 @@ def _kv_step(operation: Operation, revisions: dict[int, bytes]) -> Step:
     command = kv.decode_command(operation.request)
     if isinstance(command, kv.Put):
         if answer is not None:
-            kv.decode_revision(answer)
+            kv.decode_revision(answer)  # Only to raise if the answer is invalid.
         value = command.value
         return lambda state: _put(state, value)
     if isinstance(command, kv.Delete):
@@ -331,6 +342,7 @@ def _kv_step(operation: Operation, revisions: dict[int, bytes]) -> Step:
 
 
 def _get(key: bytes, entry: kv.KeyValue | None, revisions: dict[int, bytes]) -> Step:
+    """Return the step of a read that has seen `entry`; None means that the key did not exist."""
     if entry is None:
         return lambda state: None if state else state
     if entry.key != key or revisions[entry.mod_revision] != entry.value:
@@ -340,14 +352,18 @@ def _get(key: bytes, entry: kv.KeyValue | None, revisions: dict[int, bytes]) -> 
 
 
 def _put(state: State, value: bytes | None) -> State:
+    """Return the state after a put: the new value, and the next version of the key."""
     return (value, state[1] + 1) if state else (value, 1)
 
 
 def _delete(existed: bool | None) -> Step:
+    """Return the step of a delete. `existed` is what its answer says; None if there was no answer."""
     return lambda state: () if existed is None or existed == bool(state) else None
 
 
 def _compare_and_set(expected: bytes | None, value: bytes | None, swapped: bool | None) -> Step:
+    """Return the step of a compare-and-set. `swapped` is what its answer says; None if there was no answer."""
+
     def step(state: State) -> State | None:
         matches = (state[0] if state else None) == expected
         if swapped is not None and swapped != matches:
@@ -381,6 +397,8 @@ def _list_step(operation: Operation, revisions: dict[int, bytes]) -> Step:
 
 
 def _append(token: bytes, seen: State | None) -> Step:
+    """Return the step of an append. `seen` is the state in its answer; None if there was no answer."""
+
     def step(state: State) -> State | None:
         length, digest = state or (0, EMPTY_DIGEST)
         after = (length + 1, extend_digest(digest, token))

@@ -1,4 +1,6 @@
-"""Checks all answers against a replay of the committed log, in linear time (C1).
+"""Checks all answers against a replay of the committed log, in linear time.
+
+This is the invariant C1: clients were told the results that the log gives, in the order of their requests. Its rules:
 
 ===========  ===========================================================================================================
 answers      Each answer is what the replay gives at its place in the log.
@@ -12,6 +14,9 @@ keys and machines at once, and thousands of operations on each.
 
 The replay is the reference for all nodes. It is as simple as possible, and shares only the state machines and the entry
 format with them.
+
+"Own" has two meanings here. `OWN_SESSION` marks the cluster's own commands, and `OwnMachines` is about users' own state
+machines. Such a machine *waits* until the log has enabled it, and until then each of its answers is `WAITS`.
 """
 
 from collections import defaultdict
@@ -84,6 +89,9 @@ class LogChecker:
     def check(self) -> None:
         """Check everything.
 
+        First the operations are sorted by where they belong in the log. Then the log is replayed, and after each entry
+        its batch and the reads at its index are compared. Last come the checks for missing writes and for real time.
+
         Raises
         ------
         Violation
@@ -106,6 +114,7 @@ class LogChecker:
         self._check_real_time()
 
     def _add(self, operation: Operation) -> None:
+        """File an operation under its batch or its index, and check the place in its answer."""
         if operation.kind is Kind.WRITE:
             self._batches[operation.session, operation.sequence].append(operation)
         if not operation.is_ok:
@@ -162,18 +171,19 @@ class LogChecker:
     def _check_real_time(self) -> None:
         """Check that each operation took effect after all that had returned before it was invoked."""
         known = [each for each in self._operations if each.machine not in ELSEWHERE]
+        # An event is an invocation or a return: its number in the history, its operation, and whether it is a return.
         events = [(each.invoked, each, False) for each in known if each.number in self.places]
         events += [(each.returned, each, True) for each in known if each.is_ok and each.returned is not None]
         events.sort(key=lambda event: event[0])
         newest: Operation | None = None
         floor = 0
         """The highest index of all operations that have returned; `newest` has it."""
-        for _, operation, returns in events:
-            index = self.places[operation.number][0]
-            if returns and index > floor:
+        for _, operation, is_return in events:
+            index, _ = self.places[operation.number]
+            if is_return and index > floor:
                 floor = index
                 newest = operation
-            elif not returns and newest is not None and _is_too_early(operation, index, floor):
+            elif not is_return and newest is not None and _is_too_early(operation, index, floor):
                 raise _violation(
                     operation, f"it took effect at {index}, but this had returned before: {describe(newest)}"
                 )
@@ -259,7 +269,8 @@ class Replay:
         self._leader: str | None = None
         self._membership: Membership | None = None
         self._level = 0
-        self._own = OwnMachines(machines)
+        """The feature level that the log has enabled so far."""
+        self._user_machines = OwnMachines(machines)
         self._last: Entry | None = None
 
     def outcomes(self) -> Iterator[EntryOutcome]:
@@ -288,26 +299,26 @@ class Replay:
     def _notify(self, call: Callable[[Any, Applied], None], entry: Entry) -> None:
         """Call each state machine that observes elections and membership changes, unless it is not enabled yet."""
         for name, observer in self._observers.items():
-            if not self._own.waits(name, self._level):
+            if not self._user_machines.waits(name, self._level):
                 call(observer, self._applied(entry, OWN_SESSION, name))
 
     def _applied(self, entry: Entry, session: int, machine: str) -> Applied:
         place = (entry.index, entry.term, entry.time_ms, session, self._leader, self._membership)
-        return Applied(*place, self._level, version=self._own.version(machine))
+        return Applied(*place, self._level, version=self._user_machines.version(machine))
 
     def _carry_out(self, batch: Batch, entry: Entry) -> list[bytes] | None:
         """Apply a batch and return its answers; None if it is a duplicate, or its session is not open."""
-        own = batch.session == OWN_SESSION
-        if not own and not self._sessions.admit(batch.session, batch.sequence, entry.time_ms):
+        is_from_cluster = batch.session == OWN_SESSION
+        if not is_from_cluster and not self._sessions.admit(batch.session, batch.sequence, entry.time_ms):
             return None
         at = self._applied(entry, batch.session, batch.machine)
         if batch.machine == feature_level.MACHINE:
             level, schemas = feature_level.read_all(batch.commands)
-            self._own.add(schemas, self._level, level)
+            self._user_machines.add(schemas, self._level, level)
             self._level = max(self._level, level)
             self.store.raise_level(self._level, at)
             return []
-        if self._own.waits(batch.machine, self._level):
+        if self._user_machines.waits(batch.machine, self._level):
             return [WAITS] * len(batch.commands)
         machine = self.machines[batch.machine]
         return [
@@ -318,7 +329,7 @@ class Replay:
     def query(self, machine: str, query: bytes) -> bytes:
         """Return the answer to a query in the current state."""
         target = self.machines[machine]
-        if self._own.waits(machine, self._level):
+        if self._user_machines.waits(machine, self._level):
             return WAITS
         if isinstance(target, Adapter) and self._last is not None:
             target.stand_at(self._applied(self._last, OWN_SESSION, machine))
@@ -327,6 +338,7 @@ class Replay:
 
 def answer_to(name: str, call: Callable[[], bytes], level: int = FEATURE_LEVEL, *, is_command: bool = False) -> bytes:
     """Return the answer that a client gets for a call of the machine `name` at `level`: a result or an error."""
+    # Below this feature level, the result of a command is not converted to bytes.
     is_strict = is_command and level < feature_level.OWN_MACHINES
     try:
         return bytes([Answer.DONE]) + (call() if is_strict else failures.as_bytes(call()))

@@ -1,6 +1,8 @@
 """Checks exactly-once semantics: each acknowledged append is in its list once, and no failed one is (C3).
 
 This checker uses only the final lists of a node, and neither the log nor any index.
+
+A *token* is a unique value that a client appends to the list of a key. C3 is the number of the invariant.
 """
 
 from collections import defaultdict
@@ -55,13 +57,16 @@ def _succeeded(operation: Operation) -> bool:
 
 def _check_order(key: bytes, placed: list[tuple[Operation, int]]) -> None:
     """Check that a token is behind all tokens whose appends had returned when its own was invoked."""
+    # An event is an invocation or a return: its number in the history, the position of its token in the list, and
+    # whether it is a return.
     events = [(operation.invoked, position, False) for operation, position in placed]
     events += [(each.returned, position, True) for each, position in placed if each.is_ok and each.returned is not None]
-    last = -1
-    for _, position, returns in sorted(events):
-        if returns:
-            last = max(last, position)
-        elif position < last:
+    highest_returned = -1  # The highest position of the appends that have returned so far; none yet.
+    for _, position, is_return in sorted(events):
+        if is_return:
+            highest_returned = max(highest_returned, position)
+        elif position < highest_returned:
             raise Violation(
-                "C3", f"the append at {position} of {key!r} was invoked after the one at {last} had returned"
+                "C3",
+                f"the append at {position} of {key!r} was invoked after the one at {highest_returned} had returned",
             )

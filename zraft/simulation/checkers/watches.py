@@ -1,6 +1,8 @@
 """Checks watches: a client has seen each change of its keys once, in order, and whole revisions (C4).
 
 The changes come from a replay of the log: each is noted right after the entry that has made it.
+
+C4 is the number of the invariant.
 """
 
 from collections.abc import Iterable, Mapping
@@ -47,6 +49,8 @@ def check(clients: Iterable[WatchClient], changes: Mapping[int, list[kv.Change]]
         for seen in client.seen:
             _check_seen(client, seen, changes)
             count += len(seen.changes)
+            # A compaction may end a watch only if the watch needs an older revision, and the store really has forgotten
+            # that one.
             if seen.compacted and not seen.watch.next < seen.compacted <= forgotten:
                 raise Violation(
                     "C4",
@@ -71,6 +75,7 @@ def _check_seen(client: WatchClient, seen: Seen, changes: Mapping[int, list[kv.C
     ]
     found = [kv.Change(each.entry, each.removed, None) if watch.previous else each for each in seen.changes]
     if found != wanted:
+        # Show the first pair that differs. If there is none (-1), one list is a prefix of the other; show the lengths.
         place = next((at for at, pair in enumerate(zip(found, wanted, strict=False)) if pair[0] != pair[1]), -1)
         shown = (found[place : place + 1], wanted[place : place + 1]) if place >= 0 else (len(found), len(wanted))
         raise Violation("C4", f"{_describe(client, seen)}: saw {shown[0]}, not {shown[1]}")

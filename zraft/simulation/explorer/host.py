@@ -2,6 +2,11 @@
 
 The *oracle* stands in for the Raft core: the search tells it who leads and what is committed. A `Host` has a method for
 each event that can happen to it. A job is *finishing* while it uses the stop grace of a planned stop.
+
+* "Script" in a name means a hook. The job is *in effect* while its leader hook runs, or has left effects.
+* A *notice* is the message with which a guard proves that its lease has ended.
+* The node gives its guard *orders*, and gets *reports* back. Each guard is just its `RunQueue`.
+* `lease_state.held` is the last committed lease, and `notices.shown` the term whose end a notice has proved.
 """
 
 from collections.abc import Iterable, Mapping
@@ -178,7 +183,11 @@ class Script(NamedTuple):
 
 
 class Host:
-    """A node with its guard, and the guards of its earlier processes that still work. Each event is a method."""
+    """A node with its guard, and the guards of its earlier processes that still work. Each event is a method.
+
+    The search calls one event method, and then `settle`, in which guards and node react until nothing changes. Methods
+    add to `reached` on the way, so that the search can tell which situations it has covered.
+    """
 
     def __init__(self, settings: HookSettings) -> None:
         self._settings = settings
@@ -217,7 +226,7 @@ class Host:
 
     def crash_guard(self) -> None:
         """End the guard. Its keeper kills the hook; the node starts a guard for the cleanup, and exits."""
-        if len(self._queues) == 1:
+        if len(self._queues) == 1:  # Otherwise the running hook belongs to an older guard.
             self._kill_script()
         cleanup = self._queues[-1].abandon()
         self._queues[-1] = RunQueue()
@@ -255,7 +264,8 @@ class Host:
         was_stopped = raft.lease_state.is_stopped
         for entry_term, data in log[raft.applied :]:
             raft.lease_state.apply(data, entry_term, 0)
-            raft.proposal = None if data == raft.proposal else raft.proposal
+            if data == raft.proposal:
+                raft.proposal = None
         raft.applied = len(log)
         if self.node.scheduler.life.is_finishing and was_stopped and not raft.lease_state.is_stopped:
             self.reached |= {Situation.START_DURING_FINISH}
@@ -272,7 +282,8 @@ class Host:
         if is_quiet:
             before = self.deadline_ms
             self.node.lease.renew_if_due()
-            self.reached |= {Situation.QUIET_RENEWAL} if self.deadline_ms > before else set()
+            if self.deadline_ms > before:
+                self.reached |= {Situation.QUIET_RENEWAL}
 
     def restart_script(self) -> None:
         """Let the operator restart the job, as `Placement` does it."""
@@ -311,7 +322,8 @@ class Host:
         self._kill_script()
         report = Ended(seq=order["seq"], exit_code=exit_code, duration_ms=RESTART_AFTER_MS, reason=reason)
         self._report(self._queues[0], report)
-        self._queues[0].ended(RunEnd(exit_code, reason == "exit", reason == "exit"), self._now_ms)
+        by_itself = reason == "exit"
+        self._queues[0].ended(RunEnd(exit_code, is_done=by_itself, has_exited=by_itself), self._now_ms)
 
     def tick(self) -> None:
         """Let a second pass. The guards do what is due before the node can."""
@@ -398,7 +410,8 @@ class Host:
                     self._begin_script(order)
                     self._report(queue, Started(seq=order["seq"], pid=1))
                 case End(reason, grace_ms):
-                    self.reached |= {Situation(reason)} if reason in ("deadline", "node_died") else set()
+                    if reason in ("deadline", "node_died"):
+                        self.reached |= {Situation(reason)}
                     self._terminate(reason, grace_ms)
                 case Skip(seq, reason):
                     self._report(queue, Skipped(seq=seq, reason=reason))
@@ -407,7 +420,8 @@ class Host:
 
     def _begin_script(self, order: RunOrder) -> None:
         self.script = Script(order, self._now_ms + (order["timeout_ms"] or inf))
-        self.is_in_effect |= order["event"] == "leader"
+        if order["event"] == "leader":
+            self.is_in_effect = True
         self.reached |= self._restarts_of(order)
 
     def _restarts_of(self, order: RunOrder) -> set[Situation]:
@@ -428,18 +442,22 @@ class Host:
             self.script = script._replace(reason=kept_reason, kill_at=kill_at)
 
     def _kill_script(self) -> None:
+        """Remove the running hook. The job stays in effect only if that was a leader hook whose effects last."""
         script = self.script
         self.script = None
         if script is not None and (script.order["event"] != "leader" or not self._settings.lasting):
             self.is_in_effect = False
 
     def _release(self, queue: RunQueue, claim: LeaseClaim) -> None:
-        self.notices |= {Notice(claim["term"], bytes.fromhex(claim["died" if queue.closed else "released"]))}
+        """Send the notice for a lease. Which of its two secrets is revealed says whether the node has exited."""
+        secret = claim["died" if queue.closed else "released"]
+        self.notices |= {Notice(claim["term"], bytes.fromhex(secret))}
         self._report(queue, Released(claim["term"], claim["released"]))
 
     def _report(self, queue: RunQueue, report: GuardReport) -> None:
         if not queue.closed:
-            (self._reports if self.late_reports is None else self.late_reports).append(report)
+            reports = self._reports if self.late_reports is None else self.late_reports
+            reports.append(report)
 
 
 class Node:
@@ -469,14 +487,15 @@ class Node:
             self.lease.reported(report)
         self.lease.settle()
         held = self.raft.lease_state.held
-        proposal = self.raft.proposal
+        earlier_proposal = self.raft.proposal
         if self.raft.lease_state.is_stopped and self.scheduler.can_finish:
             self.lease.finish(StopCause.STOP)
             self._host.reached |= {Situation.FINISH_FOR_STOP}
         self.lease.advance(self._host.now_ms(), may_start=True, may_restart=not self.is_leaving)
         if not (self.scheduler.life.is_finishing or self.scheduler.life.awaits_restart):
             self.is_leaving = False
-        if held is not None and held.lease.node != self.raft.id and self.raft.proposal not in (None, proposal):
+        # If this turn has proposed a lease after that of the other host, the wait for that host has ended.
+        if held is not None and held.lease.node != self.raft.id and self.raft.proposal not in (None, earlier_proposal):
             self._host.reached |= {self._end_of_wait(held.lease.term)}
 
     def _end_of_wait(self, term: Term) -> Situation:

@@ -2,6 +2,12 @@
 
 A `World` is one state, and a `Step` leads to the next. The search also plays the part of Raft: it allows only the
 elections and commits that Raft could produce. The package docstring has the bounds and assumptions.
+
+* A host is the number 0 or 1, so ``1 - host`` is the other. A `View` is what the search can see of one.
+* An `Event` is a tuple: the name of a method of `Host`, and its arguments.
+* "Script" in a name means a hook. The job is *in effect* while its leader hook runs, or has left effects.
+* A *holder* is a node that has the script lease. A *notice* is a guard's proof that its lease has ended.
+* A job is *finishing* during a planned stop. A stop is *proved* once a leader knows that the job runs nowhere.
 """
 
 from collections import deque
@@ -172,7 +178,8 @@ def _is_violation(world: World, views: list[View]) -> bool:
     if any(each.power.needless_run for each in views):
         return True
     is_excused = any(each.power.has_failed_power_off for each in views)
-    return sum(each.is_in_effect for each in views) > (0 if world.is_promised else 1) and not is_excused
+    allowed = 0 if world.is_promised else 1
+    return sum(each.is_in_effect for each in views) > allowed and not is_excused
 
 
 class _Search:
@@ -244,6 +251,7 @@ class _Search:
         state = self._states[host].after(world.hosts[host], event)
         view = self._states[host].views[state]
         hosts = (world.hosts[0], state) if host else (state, world.hosts[1])
+        # If the newest leader has a proposal that is not the last committed entry, it becomes that of the world.
         is_committed = world.log[-1:] == ((view.term, view.proposal),)
         is_new = view.proposal is not None and view.term == world.term and not is_committed
         after = world._replace(hosts=hosts, proposal=view.proposal if is_new else world.proposal)
@@ -264,7 +272,9 @@ class _Search:
             later = world._replace(ticks=world.ticks - 1)
             yield None, "a second passes", self._at(self._at(later, 0, ("tick",)), 1, ("tick",))
         views = self._views(world)
-        for host, view in enumerate(views if world.term else views[:1]):  # The hosts are alike, so a leads first.
+        # The hosts are alike, so it is enough to let only the first one act before the first election.
+        acting = views if world.term else views[:1]
+        for host, view in enumerate(acting):
             if self._bounds.is_holder_lost and host == 0 and world.log:
                 continue
             if self._bounds.power_off is not None:
@@ -276,20 +286,21 @@ class _Search:
                 yield from self._planned_stops(world, host, view)
             for text, event in _free_events(view, self._bounds.mode):
                 yield host, text, self._at(world, host, event)
-            for text, event in _faults(view, self._bounds) if world.faults else ():
-                yield host, text, self._at(world._replace(faults=world.faults - 1), host, event)
+            if world.faults:
+                for text, event in _faults(view, self._bounds):
+                    yield host, text, self._at(world._replace(faults=world.faults - 1), host, event)
 
     def _steps_of_power(self, world: World, host: int, view: View, other: View) -> Iterator[Step]:
         """Yield the further events of a host with a power-off hook."""
-        spent = world._replace(faults=world.faults - 1)
-        has_part = view.is_in_effect or view.leads or view.is_holder
-        if world.faults and has_part:
-            yield host, "the host loses power", self._at(spent, host, ("lose_power",))
+        with_fault_spent = world._replace(faults=world.faults - 1)
+        is_involved = view.is_in_effect or view.leads or view.is_holder
+        if world.faults and is_involved:
+            yield host, "the host loses power", self._at(with_fault_spent, host, ("lose_power",))
         if view.power.is_suspended:
             yield host, "the host resumes", self._at(world, host, ("resume",))
             return
-        if world.faults and has_part:
-            yield host, "the host freezes", self._at(spent, host, ("suspend",))
+        if world.faults and is_involved:
+            yield host, "the host freezes", self._at(with_fault_spent, host, ("suspend",))
         if view.script == "power_off" and not view.power.has_switched:
             switched = self._at(world, host, ("switch",))
             yield host, "its hook turns the other host off", self._at(switched, 1 - host, ("lose_power",))
@@ -354,9 +365,10 @@ class _Search:
                 yield host, "the operator interrupts the power-off with a pause", tell(commit(_PAUSE))
         elif (view.leads or view.is_holder or must_report) and world.leader != host:
             yield host, f"hears the leader of term {world.term}", tell(world)
-        own = tuple(entry for entry in world.log if entry[0] <= view.term)
-        if view.leads and view.term < world.term and len(own) > view.applied:
-            late = ("learn", view.term, HOSTS[host], own)
+        # A deposed leader may still learn of the commits up to its own term.
+        log_up_to_own_term = tuple((term, data) for term, data in world.log if term <= view.term)
+        if view.leads and view.term < world.term and len(log_up_to_own_term) > view.applied:
+            late = ("learn", view.term, HOSTS[host], log_up_to_own_term)
             yield host, "learns late that its lease is committed", self._at(world, host, late)
 
 

@@ -49,9 +49,11 @@ class View(NamedTuple):
     """What the search must know of a host to list the possible events."""
 
     is_in_effect: bool
+    """Whether the leader hook runs, or has left effects."""
     script: str
     """The event of the hook that runs; empty if none does."""
     is_terminated: bool
+    """Whether that hook has got SIGTERM."""
     notices: frozenset[Notice]
     is_up: bool
     is_frozen: bool
@@ -60,6 +62,7 @@ class View(NamedTuple):
     term: Term = 0
     leads: bool = False
     is_holder: bool = False
+    """Whether the node has a script lease."""
     is_confirmed: bool = False
     """Whether a quorum has answered in this tick, so that another answer changes nothing."""
     applied: int = 0
@@ -67,6 +70,7 @@ class View(NamedTuple):
     stop_proof: Situation | None = None
     can_finish: bool = False
     is_finishing: bool = False
+    """Whether the job is in a planned stop."""
     has_finished: bool = False
     """Whether the job has exited, and only the planned stop keeps it from starting again."""
 
@@ -89,7 +93,8 @@ class HostStates:
         """Return the state after an event."""
         if (found := self._steps.get((state, event))) is None:
             host = _copy(self._hosts[state], {})
-            getattr(host, event[0])(*event[1:])
+            method, *arguments = event
+            getattr(host, method)(*arguments)
             host.settle()
             self.reached |= host.reached
             host.reached = frozenset()
@@ -98,7 +103,8 @@ class HostStates:
 
     def _add(self, host: Host) -> int:
         """Return the number of a host's state, and give it one if the state is new."""
-        can_finish = host.node is not None and host.node.scheduler.can_finish  # It depends on `LastRun`.
+        # This is part of the state by itself, because it depends on `LastRun`, which `_value_of` ignores.
+        can_finish = host.node is not None and host.node.scheduler.can_finish
         number = self._numbers.setdefault((self._value_of(host, {}), can_finish), len(self._hosts))
         if number == len(self._hosts):
             self._hosts.append(host)
@@ -106,10 +112,14 @@ class HostStates:
         return number
 
     def _value_of(self, item: Any, seen: dict[int, int]) -> Hashable:
-        """Return a value that is equal for two objects if all their attributes are, at any depth."""
+        """Return a value that is equal for two objects if all their attributes are, at any depth.
+
+        `seen` numbers the objects that were already visited, by their ids, so that cycles end.
+        """
         kind = type(item)
         if kind is dict:  # The environment and the arguments in an order do not affect later events.
-            parts = [*item, *({**item, "env": None, "argv": None} if "env" in item else item).values()]
+            relevant = {**item, "env": None, "argv": None} if "env" in item else item
+            parts = [*item, *relevant.values()]
         elif isinstance(item, _WITHOUT_EFFECT):
             return None
         elif isinstance(item, list | tuple | set):
@@ -130,9 +140,12 @@ class HostStates:
 
 
 def _copy(item: Any, made: dict[int, Any]) -> Any:
-    """Return a deep copy that shares what never changes, such as orders. `copy.deepcopy` takes ten times as long."""
+    """Return a deep copy that shares what never changes, such as orders. `copy.deepcopy` takes ten times as long.
+
+    `made` has the copies so far, by the ids of their originals.
+    """
     kind = type(item)
-    if kind is dict and "kind" not in item:
+    if kind is dict and "kind" not in item:  # A dictionary with the key "kind" is an order for the guard.
         return {key: each if type(each) in _PLAIN else _copy(each, made) for key, each in item.items()}
     if kind is list or kind is set:
         return kind([_copy(each, made) for each in item])

@@ -1,4 +1,9 @@
-"""A host of the explorer that has a power-off hook, a power switch, and a service that only a successful stop ends."""
+"""A host of the explorer that has a power-off hook, a power switch, and a service that only a successful stop ends.
+
+"Script" in a name means a hook. The *target* of the power-off hook is the host that it turns off. A run is *needless*
+if the rules in `_objection_to` forbid it. The service is *in effect* from the start of the leader hook until a follower
+hook has succeeded, or the host is off.
+"""
 
 from math import inf
 from typing import NamedTuple
@@ -53,8 +58,11 @@ class SwitchedHost(Host):
         self.needless_run = ""
         """Why the power-off hook should not be running."""
         self._heard_at = -inf
+        """When this process last received a message from the other host; minus infinity for never."""
         self._elected_at = inf
+        """When this node last learned of a new term."""
         self._has_run_hook = False
+        """Whether this process has started the power-off hook."""
         super().__init__(settings)
 
     # -- events --------------------------------------------------------------------------------------------------------
@@ -184,8 +192,8 @@ class SwitchedHost(Host):
         if self.node is None or not self.node.raft.is_established:
             return "this node does not lead"
         raft = self.node.raft
-        held = raft.lease_state.held
-        if held is None or held.lease.node != target or target == raft.id:
+        last_lease = raft.lease_state.held
+        if last_lease is None or last_lease.lease.node != target or target == raft.id:
             return "its target is not another host with the last lease"
         if raft.lease_state.paused:
             return "scripts are paused"

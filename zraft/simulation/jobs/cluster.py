@@ -45,7 +45,9 @@ def _job_plan(plan: Plan, setup: Setup, nodes: int, spare: int) -> Plan:
         plan,
         nodes=nodes,
         spare=spare,
+        # Padded with 1, so that there is a priority for each node.
         priorities=(*plan.priorities, *[1] * (nodes + spare)),
+        # This kind gives the nodes a health check. With an infinite interval, the fault itself never happens.
         faults={"check_fails": inf} if setup.check else {},
         election_lower_ms=700.0,
         election_upper_ms=1_000.0,

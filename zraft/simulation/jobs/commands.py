@@ -2,6 +2,9 @@
 
 The operator follows the warnings of the real commands: after a warning, the operator either turns the host off or does
 not give the command.
+
+I23 is the number of that invariant. The first argument of each request is its id, which is always 1, because the
+operator ignores the answers.
 """
 
 from collections.abc import Callable
@@ -40,10 +43,12 @@ class CommandTrial(JobCluster):
         self.simulation.run_for(3_000)
         for _ in range(STEPS):
             # Most commands aim at the node that runs the job.
-            holders = [each.id for each in self.simulation.running() if each.scripts.serving_term]
-            self._step(random.choice((*holders * 8, *self.context.ids)))
+            job_nodes = [each.id for each in self.simulation.running() if each.scripts.serving_term]
+            self._step(random.choice((*job_nodes * 8, *self.context.ids)))
             self.context.hits["operator_commands"] += 1
-            self.simulation.run_for(log_uniform(random, *random.choice(((0.1, 10), (300, 4_000)))))
+            # The next command follows almost at once, or after the cluster has had time to react.
+            low_ms, high_ms = random.choice(((0.1, 10), (300, 4_000)))
+            self.simulation.run_for(log_uniform(random, low_ms, high_ms))
         self.ask(HooksPause(1, False))
         self.simulation.run_for(6_000)
 
@@ -63,7 +68,8 @@ class CommandTrial(JobCluster):
             (1, self.promote),
             (0.5, partial(self.change_limits, node)),
         ]
-        random.choices([step for _, step in steps], [weight for weight, _ in steps])[0]()
+        (chosen,) = random.choices([step for _, step in steps], [weight for weight, _ in steps])
+        chosen()
 
     def cut(self, node: NodeId) -> None:
         """Cut one node off, in place of an earlier cut."""
@@ -87,16 +93,22 @@ class CommandTrial(JobCluster):
             process.stop()
 
     def remove(self, node: NodeId, *, is_replaced: bool = False) -> None:
-        """Do what ``zraft member remove`` does, or ``member replace --manual``."""
+        """Do what ``zraft member remove`` does, or ``member replace --manual``.
+
+        During a pause of the hooks, the node may have a lease without a deadline, and so keep running its job. If the
+        command warns of that, the operator gives up or turns the host off. Otherwise the operator waits for the node to
+        end its job, and turns the host off if that takes too long.
+        """
         self.simulation.run_for(50)  # The last command has returned, or its leader is cut off.
         leader = max(self.simulation.leaders(), key=lambda each: each.raft.term, default=None)
         if leader is None or not isinstance(role := leader.raft.role, Leader) or not leader.raft.is_established:
             return
+        # A replacement needs a spare node, and a removal needs at least three voters.
         if (is_replaced and not self._spares) or (not is_replaced and not leader.raft.memberships.current.voters[2:]):
             return
         lease = unbounded_lease(self.statuses(), [node])
-        answers = node == leader.id or role.reconfiguration.answers(node)
-        if overlap_warning(lease, answers=answers, is_later=is_replaced):
+        is_answering = node == leader.id or role.reconfiguration.answers(node)
+        if overlap_warning(lease, answers=is_answering, is_later=is_replaced):
             if chance(self._random, 0.5):
                 return
             self._turn_off(node)

@@ -2,6 +2,9 @@
 
 With a floating IP, the job runs under the *address holder*, ``zraft-floating-ip``, which reports on the job through its
 output. A *helper* is a process that the job leaves behind when it exits.
+
+A *oneshot* is a leader hook that starts the service and exits. A process that it leaves behind to serve clients is its
+*daemon*. An *order* tells the guard to run a hook. The process id 2 in reports stands for any helper or daemon.
 """
 
 from math import inf
@@ -29,13 +32,21 @@ HELPER_ENDS_MS = 20.0
 """How long it takes to end a helper."""
 DAEMON_LASTS_MS = 1.3 * ONESHOT_TIMEOUT_MS
 """How long the daemon of a oneshot lives. That is longer than the timeout of its hook, even by a slow clock."""
-_NEVER_IGNORED = (75, 126, 127)
-"""The exit codes that count even with ``on_failure: ignore``. The first asks for a retry, and is not a crash."""
+_RETRY = 75
+"""The exit code that asks for a retry, and is not a crash."""
+_NEVER_IGNORED = (_RETRY, 126, 127)
+"""The exit codes that count even with ``on_failure: ignore``."""
 _TIMED_OUT = 124
+"""The exit code of a oneshot that has reached its time limit."""
 
 
 class JobGuard(SimulatedGuard):
-    """Runs the deployed version of the job as the leader hook, and imitates the address holder if there is one."""
+    """Runs the deployed version of the job as the leader hook, and imitates the address holder if there is one.
+
+    `_play` schedules the end of each run: `_crash`, `_exit_with_0` for a service, or `_finish` for a oneshot. A healthy
+    service has none. Each of them updates the model's `Run`, and sends the reports that the real guard or address
+    holder would send.
+    """
 
     service: Service
     """The model of the job. `JobProcess` sets it."""
@@ -75,7 +86,7 @@ class JobGuard(SimulatedGuard):
             return
         self._stop_service()
         setup = self.service.setup
-        run.has_crashed = code != _NEVER_IGNORED[0]
+        run.has_crashed = code != _RETRY
         is_ignored = setup.mode != "service" and setup.on_failure == "ignore" and code not in _NEVER_IGNORED
         if self.holds_address and is_ignored:
             self._report_from_holder(order, {"kind": "exited", "exit_code": code})
@@ -165,7 +176,9 @@ class JobHost(SimulatedHost, frozen=True):
         """Return what the checks have found, and whether the address is missing."""
         result = super().check_result()._replace(lacks_address=self.holds_address and not self.guard.has_address)
         result = result._replace(link_failure=self.guard.link_failure)
-        return result._replace(job_failure="there is no file /job") if self.guard.lacks_program else result
+        if self.guard.lacks_program:
+            return result._replace(job_failure="there is no file /job")
+        return result
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that concern the process, with the floating IP."""
@@ -181,6 +194,7 @@ class JobProcess(Process):
 
     def __init__(self, node: SimulatedNode, storage: Storage, service: Service) -> None:
         self._limits = service.limits.get(node.id)
+        """This host's ``grace_ms`` and ``yield_after_ms``; None for those of the plan."""
         self._setup = setup = service.setup
         self._holds_address = setup.has_address and node.id not in (*setup.without_address, *setup.without_script)
         self._service = service
@@ -213,6 +227,7 @@ class JobProcess(Process):
         """Return whether a health check fails now, which it does if it asks a service that does not answer."""
         run = self.guard.run
         now = self.context.now
+        # Only the check ``only_one`` asks the service on a standby, and a host without the job has none to ask.
         if self.id in self._setup.without_script or (role != "leader" and self._setup.check != "only_one"):
             return False
         if run is not None and not run.answers(now):

@@ -5,6 +5,9 @@ stop grace.
 
 Each seed runs two such clusters. In `LongStopTrial`, commands and faults aim at the job's node. The cluster of
 `long_stop_plan` has the faults of the seed's plan instead, including those of networks, disks and clocks.
+
+The codes are the numbers of invariants: the job runs on one node at a time (I23), it runs on a node that can run it
+(L7), it comes back after a stop and a start (L10), and a clean stop waits no longer than the stop grace (L11).
 """
 
 from functools import partial
@@ -85,7 +88,7 @@ def long_stop_plan(plan: Plan) -> Plan:
         if kind not in LASTING_FAULTS and kind != "long_stops"
     }
     faults |= {kind: timeouts * plan.election_upper_ms for kind, timeouts in PLANNED_STOP_TIMEOUTS.items()}
-    service = replace(
+    service_plan = replace(
         plan,
         faults=faults,
         leader_mode=Mode.SERVICE,
@@ -95,7 +98,7 @@ def long_stop_plan(plan: Plan) -> Plan:
         client_think_ms=3 * plan.election_upper_ms,
         heartbeat_ms=plan.election_lower_ms / 3,
     )
-    return replace(service, stop_grace_ms=STOP_GRACE_HANDOVERS * hook_settings("n1", service).handover_ms)
+    return replace(service_plan, stop_grace_ms=STOP_GRACE_HANDOVERS * hook_settings("n1", service_plan).handover_ms)
 
 
 def _set_link_failure(process: JobProcess, failure: str) -> None:

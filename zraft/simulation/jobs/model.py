@@ -3,6 +3,10 @@
 A `Setup` is the job's configuration, and a `Version` says how a deployed program behaves. A `Run` is one execution, and
 the `Service` has the runs on all hosts. The model uses nothing of `wire.readiness`, so that it does not share the
 mistakes of the code that it checks.
+
+A *oneshot* is a leader hook that starts the service and exits. A *helper* is a process that outlives the job, and
+serves no client. A *worker* is a service that exits with 0 on purpose, to be started again: it *recycles* itself. An
+infinite time means never.
 """
 
 from dataclasses import dataclass
@@ -94,21 +98,31 @@ def draw_good(random: Random, setup: Setup) -> Version:
     It may start slowly only if zraft can see that, through a health check or because the job is a oneshot. A required
     check also needs a start period for that.
     """
-    may_be_slow = bool(setup.start_period_ms) if setup.check == "required" else setup.check or setup.mode == "oneshot"
-    return Version(random.uniform(1_000, 10_000) if may_be_slow and chance(random, 0.5) else 0.0)
+    if setup.check == "required":
+        may_be_slow = bool(setup.start_period_ms)
+    else:
+        may_be_slow = bool(setup.check) or setup.mode == "oneshot"
+    start_ms = random.uniform(1_000, 10_000) if may_be_slow and chance(random, 0.5) else 0.0
+    return Version(start_ms)
 
 
 def draw_bad(random: Random, setup: Setup) -> Version:
     """Draw a faulty version, with a fault that zraft can detect in this setup."""
     good = draw_good(random, setup)
     after_ms = random.choice((log_uniform(random, 5, 900), random.uniform(1e3, 9e3)))
+    # 75 asks for a retry; 126 and 127 mean that the program cannot be run. For a service, even 0 is a failure.
     code = random.choice((1, 1, 1, 75, 126, 127, 0 if setup.mode == "service" else 2))
-    found = [Version(inf if setup.mode == "oneshot" else good.start_ms, after_ms, code)] * 4
-    found += [Version(inf), good._replace(hang_ms=good.start_ms + after_ms)] if setup.check else []
-    found += [Version(inf), good._replace(forks=True)] if setup.mode == "oneshot" else []
+    start_ms = inf if setup.mode == "oneshot" else good.start_ms
+    crashes = Version(start_ms, crash_ms=after_ms, exit_code=code)
+    never_answers = Version(start_ms=inf)
+    candidates = [crashes] * 4  # Four times as likely as each other fault.
+    if setup.check:
+        candidates += [never_answers, good._replace(hang_ms=good.start_ms + after_ms)]
+    if setup.mode == "oneshot":
+        candidates += [never_answers, good._replace(forks=True)]
     if setup.has_address:
-        found.append(good._replace(gets_address=False))
-    return random.choice(found)
+        candidates.append(good._replace(gets_address=False))
+    return random.choice(candidates)
 
 
 def with_exits(random: Random, setup: Setup, version: Version, *, is_good: bool) -> Version:
@@ -173,11 +187,12 @@ class Service:
 
     def is_in_crash_loop(self, now: float) -> bool:
         """Return whether three runs in a row have crashed, and the run after them has not outlasted them."""
+        # The three runs that may have crashed, and the newest run after them if it has not crashed.
         runs = self.runs[-3:] if self.runs and self.runs[-1].has_crashed else self.runs[-4:]
         if [run.has_crashed for run in runs[:3]] != [True] * 3 or runs[-1].has_succeeded:
             return False
-        # Any later run ends the loop if it lasts a second, and twice as long as each run before it. For those, the time
-        # counts only until their first failed check, because the node may consider them failed from then on.
+        # Any later run ends the loop if it lasts a second, and twice as long as each run before it. An earlier run
+        # counts only until its first failed check, because the node may consider it failed from then on.
         return all(
             run.lasted_ms(now) < TOLERANCE * max(1_000, *(2 * each.lasted_ms(each.doubted_at) for each in runs[:at]))
             for at, run in enumerate(runs[1:], 1)

@@ -1,4 +1,8 @@
-"""An operator also stops and starts the job, between the other commands (I35, L10)."""
+"""An operator also stops and starts the job, between the other commands (I35, L10).
+
+The invariant I35 says that no job runs after a stop is *proved*, that is after a leader knows that it runs nowhere. L10
+says that a start brings the job back. The first argument of each request is its id, which does not matter here.
+"""
 
 from zraft.raft.types import NodeId
 from zraft.simulation.jobs.commands import CommandTrial
@@ -62,9 +66,9 @@ class StopTrial(CommandTrial):
         has no deadline.
         """
         for leader in self.simulation.leaders():
-            held = leader.machines.lease_state.held
+            last_lease = leader.machines.lease_state.held
             may_serve = any(map(self.context.priority_of, self._running_voters(leader.raft.memberships.current.voters)))
-            if may_serve and not (held is not None and held.unbounded):
+            if may_serve and not (last_lease is not None and last_lease.unbounded):
                 raise Violation("L10", f"{leader.id} leads, and no job runs {RETURNS_WITHIN_MS} ms after the start")
 
     def _running_voters(self, voters: tuple[NodeId, ...]) -> list[NodeId]:

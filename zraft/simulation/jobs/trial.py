@@ -3,6 +3,9 @@
 The *verdict* is the health that ``zraft status`` would show. At short intervals it is compared with the `model`, which
 knows whether the service really runs. It must not be OK during an outage (V1), and must become OK for a healthy job
 (V2).
+
+V1 and V2 are the numbers of these invariants. A *crash loop* is three crashes of the job in a row. A `Version` says how
+the deployed program behaves; ``without_script`` lists the hosts whose configuration lacks the job.
 """
 
 from collections.abc import Callable, Mapping
@@ -56,10 +59,15 @@ class JobTrial(JobCluster):
         round_ms = 2 * job_plan.check_timeouts * job_plan.election_upper_ms if setup.check else 0.0
         self._down_ms_max = DOWN_MS_MAX + (plan.check_fall + 1) * round_ms
         self._down_since = self._loop_since = inf
+        """Since when the service has been down, and in a crash loop; infinite while it is not."""
         self._restarted_at = dict.fromkeys(ids, 0.0)
 
     def run(self) -> None:
-        """Raise `Violation` if the verdict is ever wrong."""
+        """Raise `Violation` if the verdict is ever wrong.
+
+        The steps are: wait for OK; deploy bad versions, and disturb the leader; deploy a good version, end all drains,
+        and expect OK again. If enough nodes can run the job, `lose_program` and `repair_only` may follow.
+        """
         random = self._random
         ids = self.context.ids
         setup = self.service.setup
@@ -79,11 +87,11 @@ class JobTrial(JobCluster):
         self.restart_leader()
         self.expect_ok()
         without_job = {*setup.without_script, *(setup.without_address if setup.has_address else ())}
-        able = [id for id in ids if self.context.priority_of(id) and id not in without_job]
-        if able[1:] and chance(self._exits, 0.5):
-            self.lose_program(*self._exits.sample(able, self._exits.randrange(1, len(able))))
-        if setup.mode == "service" and setup.on_failure == "step_down" and len(able) > BROKEN_NODES:
-            self.repair_only(self._exits.choice(able), Version(crash_ms=self._exits.uniform(10, 3_000)))
+        job_nodes = [id for id in ids if self.context.priority_of(id) and id not in without_job]
+        if len(job_nodes) > 1 and chance(self._exits, 0.5):
+            self.lose_program(*self._exits.sample(job_nodes, self._exits.randrange(1, len(job_nodes))))
+        if setup.mode == "service" and setup.on_failure == "step_down" and len(job_nodes) > BROKEN_NODES:
+            self.repair_only(self._exits.choice(job_nodes), Version(crash_ms=self._exits.uniform(10, 3_000)))
 
     def lose_program(self, *ids: NodeId) -> None:
         """Delete the job's program on these hosts, and bring it back. Another host has it all the while."""
@@ -121,7 +129,10 @@ class JobTrial(JobCluster):
         """Restart the process of the leader, and wait until it runs again."""
         since = self.context.now - POLL_INTERVAL_MS
         for leader in list(self.simulation.leaders()):
-            (leader.node.kill if is_killed else leader.stop)()
+            if is_killed:
+                leader.node.kill()
+            else:
+                leader.stop()
             while leader.node.process in (leader, None):
                 self._restarted_at[leader.id] = self.context.now
                 self._forget_crashes(0 if len(self.context.ids) == 1 else since)
@@ -148,7 +159,8 @@ class JobTrial(JobCluster):
     def _forget_crashes(self, since: float) -> None:
         """Ignore the crashes from `since` on, because a lost leader may not have reported them to any other node."""
         for run in self.service.runs:
-            run.has_crashed &= run.ended_at < since
+            if run.ended_at >= since:
+                run.has_crashed = False
 
     # -- the properties ------------------------------------------------------------------------------------------------
 
@@ -176,7 +188,10 @@ class JobTrial(JobCluster):
         elif verdict.serves:
             # Nodes keep an outage in memory, so the restart of all of them counts as a new start.
             self._down_since = max(min(self._down_since, now), min(self._restarted_at.values()))
-        self._loop_since = min(self._loop_since, now) if service.is_in_crash_loop(now) else inf
+        if service.is_in_crash_loop(now):
+            self._loop_since = min(self._loop_since, now)
+        else:
+            self._loop_since = inf
         if verdict.level is Level.OK and now > self._down_since + self._down_ms_max:
             raise Violation("V1", self._describe(f"down for {now - self._down_since:.0f} ms", verdict))
         if verdict.level is Level.OK and (standbys := self._standbys_without_program()):
@@ -201,9 +216,10 @@ class JobTrial(JobCluster):
         If other nodes could run a job, but all lack it, the verdict must become and stay DEGRADED instead.
         """
         setup = self.service.setup
-        able = [id for id in self.context.ids if self.context.priority_of(id)]
-        with_job = [id for id in able if id not in setup.without_script]
-        level = Level.DEGRADED if len(with_job) == 1 < len(able) else Level.OK
+        may_lead = [id for id in self.context.ids if self.context.priority_of(id)]
+        with_job = [id for id in may_lead if id not in setup.without_script]
+        lacks_standby = len(with_job) == 1 and len(may_lead) > 1
+        expected_level = Level.DEGRADED if lacks_standby else Level.OK
         self.context.checker.checked["V2"] += 1
         until = self.context.now + RECOVERY_MS_MAX
         well_since = inf
@@ -211,7 +227,7 @@ class JobTrial(JobCluster):
             verdict = self.watch(POLL_INTERVAL_MS)[-1]
             now = self.context.now
             is_up = self.service.has_served(now, now)
-            well_since = min(well_since, now) if is_up and verdict.level is level else inf
+            well_since = min(well_since, now) if is_up and verdict.level is expected_level else inf
             if now > until:
                 raise Violation("V2", self._describe("up" if is_up else "still down", verdict))
 

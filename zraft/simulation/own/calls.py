@@ -87,6 +87,7 @@ class AnnotatedCalls(Calls):
         super().__init__(machine)
         self._methods = machine.interface.methods
         self._supply = getattr(machine.state, "simulated_calls", None)
+        """The class's method ``simulated_calls``; None if it has none."""
         self._values = Values()
         self._types = {
             name: {argument: type_info(annotation) for argument, annotation in method.annotations.items()}
@@ -132,9 +133,11 @@ class AnnotatedCalls(Calls):
     def _draw(self, method: Method, random: Random) -> bytes:
         """Return a request that the annotations allow; empty bytes if none is found."""
         for _ in range(TRIES_MAX):
-            given = [name for name in method.annotations if name in method.required or chance(random, 0.5)]
+            argument_names = [name for name in method.annotations if name in method.required or chance(random, 0.5)]
             try:
-                arguments = {name: self._values.draw(self._types[method.name][name], name, random) for name in given}
+                arguments = {
+                    name: self._values.draw(self._types[method.name][name], name, random) for name in argument_names
+                }
                 request = method.encode((), arguments)
             except Exception:  # noqa: BLE001, S112 - a record may refuse its fields with any exception
                 continue
@@ -152,6 +155,7 @@ class AnnotatedCalls(Calls):
 
     def text(self, request: bytes, *, is_command: bool) -> str:
         """Return a call as it would be written."""
+        # A `Replicated` class can describe its queries too, so they are formatted like commands.
         return super().text(request, is_command=True)
 
     def result(self, request: bytes, answer: bytes) -> Any:

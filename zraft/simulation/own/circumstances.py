@@ -60,6 +60,7 @@ def set_clock(number: int) -> None:
 def _with_default(function: Callable[..., Any], position: int, default: Callable[[], Any]) -> Callable[..., Any]:
     """Return `function` with another default for its last argument, which is at `position`."""
     return lambda *given: (
+        # Use the default if the caller has left that argument out, or has passed None.
         function(*given[:position], default()) if given[position:] in ((), (None,)) else function(*given)
     )
 
@@ -70,4 +71,5 @@ def _set_class_method(kind: type, name: str, function: Callable[..., Any]) -> No
     (attributes,) = gc.get_referents(vars(kind))
     _REPLACED.append(attributes[name])
     attributes[name] = classmethod(function)
+    # Python caches the methods of classes. The function that clears that cache has a new name since 3.13.
     (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()

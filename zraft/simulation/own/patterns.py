@@ -32,7 +32,9 @@ def _part(kind: str, detail: Any, random: Random) -> str:
         least, most, parts = detail
         return "".join(_sequence(parts, random) for _ in range(random.randint(least, min(most, least + _REPEATS_MAX))))
     if kind in ("BRANCH", "SUBPATTERN"):
+        # The last item of `detail` is the list of alternatives of a branch, or the parts of a group.
         return _sequence(random.choice(detail[-1]) if kind == "BRANCH" else detail[-1], random)
+    # A character class is a list of parts. In ``[^...]``, the first of them has the opcode NEGATE.
     if kind == "IN" and detail[0][0].name == "NEGATE":
         excluded = "".join(_characters(each.name, value) for each, value in detail[1:])
         return random.choice([each for each in _ALPHABET if each not in excluded] or ["é"])
@@ -47,6 +49,7 @@ def _characters(kind: str, detail: Any) -> str:
         case "LITERAL":
             return chr(detail)
         case "RANGE":
+            # `detail` is the first and the last code point. Take at most 256 characters.
             return "".join(map(chr, range(detail[0], min(detail[1], detail[0] + 255) + 1)))
         case "CATEGORY":
             return "".join(re.findall(_CATEGORIES[detail.name.removeprefix("CATEGORY_")], _ALPHABET))

@@ -68,6 +68,7 @@ def perform(machine: StateMachine, step: Step) -> Outcome:
             raise
 
     answer = answer_to(USER_MACHINE, call, is_command=step.is_command)
+    # The first byte is the kind of answer, and the rest is the result or the error.
     if answer[0] == Answer.DONE:
         return Outcome(Ending.ACCEPTED, answer[1:])
     if not raised or isinstance(raised[0], InvalidRequest | StoreFull):

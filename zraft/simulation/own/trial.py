@@ -4,6 +4,10 @@ A *trial* gives the same calls (*steps*) to *twins*: child processes whose clock
 differ. It also restarts a twin from snapshots, and runs two objects of the class in one process.
 
 Only answers and snapshots count, as between real nodes. So a class may read a clock for its log lines, or keep a cache.
+
+Steps are numbered from 1, and state n is the state after n steps. A `Play` is the task for a twin to carry out steps,
+and a `Done` is its result. That has the twin's variables as `memory`, and `trouble` if the task ended early. An
+`Adapter` is the machine of a `Replicated` class.
 """
 
 from random import Random
@@ -44,6 +48,7 @@ class Finding(NamedTuple):
     """A mistake in the class."""
 
     invariant: str
+    """I4 if results or states differ, I16 if a snapshot does not restore the state, and I22 for an exception."""
     text: str
     where: str = ""
 
@@ -98,6 +103,7 @@ class Trial:
         """Return the numbers of steps after which a twin restarts: early ones, for simple reports, and random ones."""
         numbers = range(len(self._steps) + 1)
         later = Random(self._seed).sample(numbers, min(count, len(numbers)))  # noqa: S311 - not for cryptography
+        # The early ones are 0, 1, 2 and 8, as far as there are that many steps.
         return sorted({*numbers[:3], *numbers[8:9], *later})
 
     def count(self, steps: list[Step]) -> None:
@@ -111,9 +117,9 @@ class Trial:
         """Find a use of an attribute that a `Replicated` class has not declared as a field."""
         if not isinstance(self._machine, Adapter):
             return None
-        sign = f"AttributeError: '{type(self._machine.state).__name__}' object "
+        error_prefix = f"AttributeError: '{type(self._machine.state).__name__}' object "
         for number, outcome in enumerate(self._expected.outcomes, 1):
-            if outcome.error.startswith(sign):
+            if outcome.error.startswith(error_prefix):
                 fix = "Only fields are stored: declare it in the class, with a type annotation and a default"
                 return Finding("I16", f"{self._call(number)} raises {outcome.error}. {fix}", outcome.where)
         return None
@@ -213,6 +219,7 @@ class Trial:
         theirs = found.outcomes[number - 1 - start]
         if (ours.ending, ours.answer) == (theirs.ending, theirs.answer):
             return False
+        # Only a query that both twins have accepted may have equal results in different bytes.
         if step.is_command or not ours.ending is theirs.ending is Ending.ACCEPTED:
             return True
         # A query may return a set, in any order.
@@ -267,7 +274,10 @@ def _differences(one: dict[str, str], other: dict[str, str], form: str, *kinds: 
 
 def _contrast(one: str, other: str) -> tuple[str, str]:
     """Shorten two texts to the part where they begin to differ."""
-    start = max(0, len(common_prefix(one, other)) - SHOWN_MAX // 2) if max(len(one), len(other)) > SHOWN_MAX else 0
+    if max(len(one), len(other)) > SHOWN_MAX:
+        start = max(0, len(common_prefix(one, other)) - SHOWN_MAX // 2)
+    else:
+        start = 0
 
     def part(text: str) -> str:
         prefix = "…" if start else ""

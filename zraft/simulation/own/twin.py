@@ -124,10 +124,10 @@ def _serve(connection: Connection) -> None:
     decode = msgspec.msgpack.Decoder(Draw | Play).decode
     while True:
         job = decode(connection.recv_bytes())
-        if not (child := os.fork()):  # noqa: TID251 - a program of its own
-            set_randomness(circumstances.randomness)
+        if not (child_pid := os.fork()):  # noqa: TID251 - a program of its own
+            set_randomness(circumstances.randomness)  # Again, because a fork seeds `random` from the system.
             _answer(connection, path, job)
-        if status := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]):
+        if status := os.waitstatus_to_exitcode(os.waitpid(child_pid, 0)[1]):
             sys.exit(abs(status))
 
 
@@ -157,6 +157,7 @@ def _carry_out(path: str, job: Draw | Play) -> Done:
 
 
 def _draw(path: str, job: Draw, done: Done) -> None:
+    """Draw steps into `done`. They are also carried out, so that later steps can use values from the answers."""
     random = Random(job.seed)  # noqa: S311 - not for cryptography
     machine = create_own_machine(path)
     calls = calls_of(create_own_machine(path))
@@ -186,6 +187,7 @@ def _places(random: Random, version: int) -> Iterator[Applied]:
 
 
 def _play(path: str, job: Play, done: Done) -> None:
+    """Carry out the steps of `job`, and record each outcome and state in `done`."""
     if job.is_second:
         first = create_own_machine(path)
         for step in job.steps:

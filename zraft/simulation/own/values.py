@@ -92,8 +92,9 @@ class Values:
         if isinstance(kind, types.Metadata):
             return self.draw(kind.type, name, random, depth)
         if isinstance(kind, types.UnionType):
-            ends = depth >= DEPTH_MAX and [each for each in kind.types if not isinstance(each, _RECORDS)]
-            return self.draw(random.choice(ends or kind.types), name, random, depth)
+            # Deep inside a value, avoid records if the union allows it, so that a recursive type ends.
+            without_records = depth >= DEPTH_MAX and [each for each in kind.types if not isinstance(each, _RECORDS)]
+            return self.draw(random.choice(without_records or kind.types), name, random, depth)
         if isinstance(kind, _RECORDS):
             return self._record(kind, random, depth + 1)
         if hasattr(kind, "key_type") or isinstance(kind, types.CollectionType | types.TupleType):
@@ -157,6 +158,7 @@ def _plain(kind: Any, random: Random) -> Any:
     if isinstance(kind, types.DateTimeType | types.TimeType):
         moment = random.choice(_MOMENTS).replace(tzinfo=None if kind.tz is False else UTC)
         return moment if isinstance(kind, types.DateTimeType) else moment.timetz()
+    # A textual class is stored as a string, and has examples to choose from. For an enum, choose a member.
     if isinstance(kind, types.EnumType) or is_textual(getattr(kind, "cls", None)):
         return random.choice(list(map(kind.cls, scalar_of(kind.cls).examples) if is_textual(kind.cls) else kind.cls))
     return random.choice(kind.values if isinstance(kind, types.LiteralType) else _POOLS[type(kind)])
@@ -168,6 +170,7 @@ def _number(kind: types.IntType | types.FloatType, random: Random) -> float:
     pool: list[float] = list(_INTEGERS if is_int else _FLOATS)
     bounds = [each for each in (kind.gt, kind.ge, kind.lt, kind.le) if each is not None]
     step = kind.multiple_of or 1
+    # The multiples of `step` right around each bound.
     edges = [(bound // step + by) * step for bound in bounds for by in range(-2, 3)]
     if bounds and not is_int:
         edges += [min(bounds) + (max(bounds) - min(bounds)) * share for share in (0, 0.25, 0.5, 1)]

@@ -2,6 +2,9 @@
 
 It knows the committed log, the messages that a node has handled and how hooks have ended. It uses neither `LastHolder`
 nor `PowerOff`, so that it does not share their mistakes.
+
+I36 and I37 are the numbers of the two invariants, by which `checked` counts them. The *target* of the hook is the host
+that it turns off. The *lease wait* is how long a new leader waits for an old lease to expire.
 """
 
 from math import inf
@@ -72,8 +75,10 @@ class TargetChecker:
         self._heard_at: dict[NodeId, float] = {}
         self._without_hook: set[NodeId] = set()
         """The nodes that lack the hook, and have sent this process a report."""
-        self._elected: tuple[Term, float] = (0, inf)
-        """The last term that this process has won, and when."""
+        self._won_term: Term = 0
+        """The last term that this process has won."""
+        self._elected_at = inf
+        """When it has won that term."""
         self._ordered_at = -inf
         """When this process has last ordered the hook."""
 
@@ -86,8 +91,9 @@ class TargetChecker:
 
     def leads(self, term: Term, now_ms: float) -> None:
         """Record that the process leads at the end of a turn."""
-        if term != self._elected[0]:
-            self._elected = term, now_ms
+        if term != self._won_term:
+            self._won_term = term
+            self._elected_at = now_ms
 
     def ordered(self, target: NodeId, term: Term, applied: Index, now_ms: float) -> None:
         """Check that the process may run the hook against `target`."""
@@ -98,7 +104,7 @@ class TargetChecker:
 
     def _objection(self, target: NodeId, term: Term, applied: Index, now_ms: float) -> str:
         """Return why the hook must not run against `target` now; empty if it may."""
-        if term != self._elected[0]:
+        if term != self._won_term:
             return "has not won that term"
         holder = self._last_holder(applied)
         if target != holder or target == self._node:
@@ -118,11 +124,16 @@ class TargetChecker:
         return None
 
     def _due_at(self, target: NodeId) -> float:
-        """Return the earliest time at which `target` has been silent for long enough."""
+        """Return the earliest time at which `target` has been silent for long enough.
+
+        If the target has been silent since before the election, the wait begins at the election, and is as long as that
+        silence, but between `short_ms` and `long_ms`. Otherwise it begins at the target's last message. It is then the
+        short one only if that message may have come before an earlier run of the hook turned the target off.
+        """
         plan = self._context.plan
         short_ms = plan.election_upper_ms * max(1, plan.yield_timeouts)
         long_ms = max(short_ms, self._setup.lease_wait_ms(plan))
-        elected_at = self._elected[1]
+        elected_at = self._elected_at
         heard_at = self._heard_at.get(target, -inf)
         if heard_at < elected_at:
             return elected_at + min(max(short_ms, elected_at - heard_at), long_ms)

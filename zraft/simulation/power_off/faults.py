@@ -19,6 +19,7 @@ class HolderNemesis(Nemesis):
     def _random_node(self) -> SimulatedNode:
         checker = self._context.checker
         if checker.scripts.tokens and chance(self._random, HOLDER_SHARE):
+            # A fencing token is a term, so the leader of the highest one has started the service last.
             return self._simulation.nodes[checker.leaders[max(checker.scripts.tokens)]]
         return super()._random_node()
 

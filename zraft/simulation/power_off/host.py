@@ -1,4 +1,10 @@
-"""A simulated process whose hooks start and stop a service, and turn off other hosts."""
+"""A simulated process whose hooks start and stop a service, and turn off other hosts.
+
+An *order* tells the guard to run a hook, and its *target* is the host to turn off. The *lease wait* is how long a new
+leader waits for an old lease to expire. `hardware.copies` checks that the service is up on one host at most. An event
+that has become obsolete returns `STALE`, so that the timeline does not count it. `context.hits` counts notable events,
+and `context.healed` is set once all faults have ended.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import cast
@@ -54,6 +60,7 @@ class PowerOffGuard(SimulatedGuard):
         self._context.timeline.after(self.setup.lease_wait_ms(plan) / (1 + plan.clock_drift), give_up)
 
     def _play(self, order: RunOrder) -> None:
+        """Schedule the end of a hook that has just started. A leader hook also brings the service up."""
         is_slow_stop = order["event"] == "follower" and self._happens(SLOW_STOP_SHARE)
         if order["event"] == "leader":
             self.hardware.copies.started(self._node, int(order["env"]["ZRAFT_TERM"]))
@@ -138,6 +145,7 @@ class PowerOffProcess(Process):
         self._setup = setup
         self._targets = TargetChecker(node.context, setup, node.id)
         self._counted_term: Term = 0
+        """The last term for which `_count_end_of_wait` has counted."""
         super().__init__(node, storage)
         self.guard.setup = setup
         self.guard.hardware = hardware
@@ -165,14 +173,14 @@ class PowerOffProcess(Process):
     def _count_end_of_wait(self) -> None:
         """Count what has shown this leader that another node's service is down. No invariant relies on that."""
         lease_holder = self.replica.lease_holder
-        held = self.machines.lease_state.held
+        last_lease = self.machines.lease_state.held
         is_new = self.raft.is_established and self._counted_term != self.raft.term
-        if not (is_new and lease_holder.last_holder.is_down) or held is None or held.lease.node == self.id:
+        if not (is_new and lease_holder.last_holder.is_down) or last_lease is None or last_lease.lease.node == self.id:
             return
         self._counted_term = self.raft.term
-        if held.lease.term == lease_holder.last_holder.powered_off_term:
+        if last_lease.lease.term == lease_holder.last_holder.powered_off_term:
             self.context.hits["wait_ended_by_power_off"] += 1
-        elif held.lease.term == lease_holder.notices.shown:
+        elif last_lease.lease.term == lease_holder.notices.shown:
             self.context.hits["wait_ended_by_notice"] += 1
         else:
             self.context.hits["wait_ended_by_report"] += 1

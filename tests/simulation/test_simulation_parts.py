@@ -1,0 +1,137 @@
+"""Small decisions of the simulator that only some seeds reach."""
+
+from math import inf
+from random import Random
+
+import attrs
+import pytest
+from msgspec.inspect import type_info
+
+from tests.simulation.established_cluster import established, plan
+from tests.simulation.serving_cluster import WITH_SERVICE, serving
+from zraft.raft.invariants import Broken
+from zraft.simulation.faults import Nemesis
+from zraft.simulation.jobs.model import Setup, Version, draw_bad, draw_good
+from zraft.simulation.jobs.trial import JobTrial
+from zraft.simulation.liveness import Liveness
+from zraft.simulation.own.trial import SHOWN_MAX, _contrast
+from zraft.simulation.own.values import Values
+from zraft.simulation.rest import Rest
+from zraft.simulation.run import run
+from zraft.simulation.violation import Violation
+
+
+def test_short_texts_are_contrasted_whole() -> None:
+    same = "x" * (SHOWN_MAX - 1)
+    assert _contrast(same + "a", same + "b") == (same + "a", same + "b")
+
+
+def test_long_texts_are_cut_around_their_first_difference() -> None:
+    half = SHOWN_MAX // 2
+    ours, theirs = _contrast("x" * 200 + "a" * 200, "x" * 200 + "b")
+    assert ours == "…" + "x" * half + "a" * half + "…"
+    assert theirs == "…" + "x" * half + "b"
+
+
+@attrs.define
+class Account:
+    name: str
+    _balance: int
+
+
+def test_private_field_of_an_attrs_class_is_drawn() -> None:
+    account = Values().draw(type_info(Account), "account", Random(1))
+    assert isinstance(account, Account) and isinstance(account._balance, int)
+
+
+@pytest.mark.parametrize(
+    ("faults", "is_required", "count"), [(WITH_SERVICE, True, 3), (WITH_SERVICE, False, 2), ({}, True, 2)]
+)
+def test_rest_checks_the_role_script_only_if_it_can_fail_a_required_check(faults, is_required, count) -> None:
+    cluster, holder, standby = serving(faults=faults, is_check_required=is_required)
+    rest = Rest(cluster, [holder, standby])
+    assert rest.checks() == [rest.check_failing_script, rest.check_slow_disk, rest.check_role_script][:count]
+
+
+@pytest.mark.parametrize(
+    ("error", "broken", "text", "file"),
+    [
+        (Violation("L4", "n2 lags"), "L4", "L4 does not hold: a node that lags behind catches up: n2 lags", ""),
+        (Broken("the term\nfalls"), "core", "the term falls", ""),
+        (ValueError("no such thing"), "ValueError", "ValueError: no such thing", "test_simulation_parts.py"),
+    ],
+)
+def test_run_reports_what_the_cluster_raises(error, broken, text, file, monkeypatch) -> None:
+    def live(*_: object) -> None:
+        raise error
+
+    monkeypatch.setattr("zraft.simulation.run.live", live)
+    report = run(plan(3))
+    assert (report.broken, report.violation, report.where.partition(":")[0]) == (broken, text, file)
+
+
+def test_partition_needs_enough_nodes() -> None:
+    nemesis = Nemesis(established(3)[0])
+    assert nemesis._partition("split")
+    assert not nemesis._partition("ring")
+
+
+def test_only_a_lasting_fault_of_a_process_is_undone() -> None:
+    nemesis = Nemesis(established(3)[0])
+    assert nemesis._disturb_process("write_error") and not nemesis._undo
+    assert nemesis._disturb_process("slow") and len(nemesis._undo) == 1
+
+
+def test_most_broken_hooks_are_repaired() -> None:
+    nemesis = Nemesis(established(3)[0])
+    assert all(nemesis._break({"check"}) for _ in range(40))
+    assert 20 < len(nemesis._undo) < 40
+
+
+def test_most_requests_ask_to_stop_a_job_that_is_not_stopped(monkeypatch) -> None:
+    nemesis = Nemesis(established(3)[0])
+    asked: list[bool] = []
+    monkeypatch.setattr(nemesis, "set_stopped", lambda *, is_stopped: asked.append(is_stopped))
+    for _ in range(40):
+        nemesis._stop_or_start()
+    assert 20 < asked.count(True) < 40
+
+
+def test_node_outside_the_majority_keeps_no_links_one_direction_or_one_peer() -> None:
+    cluster, _, _ = established(3)
+    liveness = Liveness(cluster, Nemesis(cluster), None)
+    links = {("n3", "n1"), ("n3", "n2"), ("n1", "n3"), ("n2", "n3")}
+    kept = {tuple(sorted(links - {*liveness._disconnect(["n3"], ["n1", "n2"])})) for _ in range(60)}
+    assert kept == {
+        (),
+        (("n3", "n1"), ("n3", "n2")),
+        (("n1", "n3"), ("n2", "n3")),
+        (("n1", "n3"), ("n3", "n1")),
+        (("n2", "n3"), ("n3", "n2")),
+    }
+
+
+@pytest.mark.parametrize(
+    ("setup", "may_be_slow", "may_never_answer"),
+    [
+        (Setup(), False, False),
+        (Setup("oneshot"), True, True),
+        (Setup(check="plain"), True, True),
+        (Setup(check="required"), False, True),
+        (Setup(check="required", start_period_ms=15_000), True, True),
+    ],
+)
+def test_versions_start_slowly_or_never_only_where_that_is_visible(setup, may_be_slow, may_never_answer) -> None:
+    random = Random(1)
+    assert any(draw_good(random, setup).start_ms for _ in range(50)) == may_be_slow
+    assert any(draw_bad(random, setup) == Version(inf) for _ in range(50)) == may_never_answer
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_restart_of_the_leader_gives_it_a_new_process(is_killed) -> None:
+    trial = JobTrial(plan(3), Setup())
+    trial.watch(3_000)
+    (leader,) = trial.simulation.leaders()
+    trial.restart_leader(is_killed=is_killed)
+    assert leader.ended and leader.node.process not in (leader, None)
+    assert leader.guard._orphaned == is_killed
