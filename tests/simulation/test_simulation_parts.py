@@ -9,7 +9,12 @@ from msgspec.inspect import type_info
 
 from tests.simulation.established_cluster import established, plan
 from tests.simulation.serving_cluster import WITH_SERVICE, serving
+from zraft.config.job.definition import Mode
 from zraft.raft.invariants import Broken
+from zraft.raft.types import Entry, EntryKind
+from zraft.simulation.copies import Copies
+from zraft.simulation.explorer.host import Situation
+from zraft.simulation.explorer.search import Bounds, explore
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.jobs.model import Setup, Version, draw_bad, draw_good
 from zraft.simulation.jobs.trial import JobTrial
@@ -135,3 +140,35 @@ def test_restart_of_the_leader_gives_it_a_new_process(is_killed) -> None:
     trial.restart_leader(is_killed=is_killed)
     assert leader.ended and leader.node.process not in (leader, None)
     assert leader.guard._orphaned == is_killed
+
+
+def test_only_a_running_follower_has_a_leader_for_a_rollback() -> None:
+    cluster, leader, (follower, _) = established(3)
+    copies = Copies(cluster, Random(1), lambda undo, spans: True)
+    node = cluster.nodes[follower]
+    assert cluster.run_until(lambda: copies._leader_of(node) is cluster.nodes[leader].process, 5_000)
+    node.kill()
+    assert copies._leader_of(node) is None
+
+
+def test_commit_of_an_entry_that_no_disk_has_is_a_violation() -> None:
+    cluster, _, _ = established(3)
+    (leader,) = cluster.leaders()
+    entry = Entry(leader.raft.term, leader.raft.log.last_index + 1, EntryKind.TICK, 0, b"")
+    with pytest.raises(Violation, match=r"I6 .* durable on 0 of"):
+        cluster.context.checker._check_durable_quorum(leader, [entry])
+
+
+def test_search_reaches_the_renewal_in_a_quiet_turn() -> None:
+    bounds = Bounds(Mode.SERVICE, ticks=1, faults=0, terms=1, yield_ticks=2, purpose=(Situation.QUIET_RENEWAL,))
+    assert not explore(bounds).trace
+
+
+def test_overlap_is_only_counted_if_the_checker_is_not_strict() -> None:
+    cluster, holder, _ = serving()
+    scripts = cluster.context.checker.scripts
+    scripts.strict = False
+    token = max(scripts.tokens)
+    del scripts.tokens[token]
+    scripts.started(object(), holder.id, token, lasting=False)
+    assert scripts.overlaps == 1

@@ -253,10 +253,9 @@ class Disasters:
     def _add_host(self) -> None:
         """Let a host join the newest side."""
         leader = self._newest_leader()
-        if leader is None:
-            return
-        others = [id for id in self.context.ids if id not in leader.raft.memberships.current.members]
-        if others:
+        if leader is not None and (
+            others := [id for id in self.context.ids if id not in leader.raft.memberships.current.members]
+        ):
             self.join(leader, self._random.choice(others), keeps_data=chance(self._random, 0.3))
 
     def _replace_foreign_member(self) -> None:

@@ -209,7 +209,7 @@ class InvariantChecker:
             if known is None:
                 entries[id] = (before, entry)
                 self._check_ballot(entry)
-            elif known != (before, entry):
+            elif known[0] != before or known[1] != entry:  # It differs in its predecessor, or in its content.
                 raise Violation("I2", f"{process.id} has {entry} after {before}; another node has {known}")
             if entry.index != before.index + 1 or entry.term < before.term:
                 raise Violation("I2", f"{process.id} has {id} after {before}")

@@ -88,7 +88,7 @@ class JobTrial(JobCluster):
         self.expect_ok()
         without_job = {*setup.without_script, *(setup.without_address if setup.has_address else ())}
         job_nodes = [id for id in ids if self.context.priority_of(id) and id not in without_job]
-        if len(job_nodes) > 1 and chance(self._exits, 0.5):
+        if job_nodes[1:] and chance(self._exits, 0.5):  # At least two nodes, so that one can keep the program.
             self.lose_program(*self._exits.sample(job_nodes, self._exits.randrange(1, len(job_nodes))))
         if setup.mode == "service" and setup.on_failure == "step_down" and len(job_nodes) > BROKEN_NODES:
             self.repair_only(self._exits.choice(job_nodes), Version(crash_ms=self._exits.uniform(10, 3_000)))
