@@ -46,7 +46,7 @@ def seen_by_node(guard):
     last = last_run()
     for report in guard.reports:
         if "seq" in report:
-            last.reported("leader", 1, decode(report), 0, is_held=True)
+            last.reported("leader", 1, decode(report), 0, is_current=True)
     return last
 
 
@@ -55,14 +55,14 @@ def test_sentences_of_0_16_are_written_and_read(words, report):
     line = f"floating-ip: {words}"
     assert sentence(report) == line
     assert flaw(report | {"line": line}, HOLDER_REPORTS) is None
-    assert last_run().of_holder(Output(seq=1, stream="stdout", line=line)) == decode_of_holder(report)
+    assert last_run().address_holder_report(Output(seq=1, stream="stdout", line=line)) == decode_of_holder(report)
 
 
 @pytest.mark.parametrize("words", SENTENCES_OF_0_16)
 def test_output_is_no_report_once_the_holder_has_a_channel(words):
     last = last_run()
-    last.of_holder(Output(seq=1, stream="stdout", line="", holder=CommandStarted(5)))
-    assert last.of_holder(Output(seq=1, stream="stdout", line=f"floating-ip: {words}")) is None
+    last.address_holder_report(Output(seq=1, stream="stdout", line="", holder=CommandStarted(5)))
+    assert last.address_holder_report(Output(seq=1, stream="stdout", line=f"floating-ip: {words}")) is None
 
 
 @pytest.mark.processes

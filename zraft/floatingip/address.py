@@ -1,4 +1,9 @@
-"""A floating IP on this host: its notation, its interface, and the calls of ``ip`` that add and remove it."""
+"""A floating IP on this host: its notation, its interface, and the calls of ``ip`` that add and remove it.
+
+An address of the host is *floating* if it has the short lifetime that this program gives it. All others are the host's
+*own*. An IPv4 floating IP is usually added as /32, and with its prefix only if the interface has no own address in that
+subnet.
+"""
 
 import json
 import os
@@ -53,19 +58,21 @@ class FloatingIp(NamedTuple):
     @classmethod
     def parse(cls, text: str) -> "FloatingIp":
         """Read ``ADDRESS/PREFIX`` or ``ADDRESS/PREFIX@INTERFACE``; raise `ConfigError` if that is invalid."""
-        written, at, interface = text.strip().partition("@")
+        written, at_sign, interface = text.strip().partition("@")
         problem = f"{text!r} is not ADDRESS/PREFIX or ADDRESS/PREFIX@INTERFACE"
         advice = "write it as 10.0.0.100/24"
-        advice += ", and give each address separately" if "," in text else ""
+        if "," in text:
+            advice += ", and give each address separately"
         try:
             address = ip_interface(written)
         except ValueError:
             raise AddressError(problem, advice) from None
-        if "/" not in written or "%" in written or (at and not _NAME.fullmatch(interface)):
+        if "/" not in written or "%" in written or (at_sign and not _NAME.fullmatch(interface)):
             raise AddressError(problem, advice)
         ip = address.ip
         network = address.network
         has_reserved_ends = network.prefixlen < network.max_prefixlen - 1  # RFC 3021: a /31 has two usable addresses.
+        # The first address names the subnet. In IPv4, the last one is for broadcasts.
         ends = (network[0], network[-1]) if isinstance(address, IPv4Interface) else (network[0],)
         if ip.is_multicast or ip.is_loopback or ip.is_unspecified or (has_reserved_ends and ip in ends):
             raise AddressError(
@@ -111,6 +118,7 @@ class FloatingIp(NamedTuple):
 
     def precedes_own(self, interface: Interface) -> bool:
         """Return whether this IPv4 address is listed before the host's own, because that one was added again."""
+        # Of this address and the host's own ones in its subnet, find the one that is listed first.
         first = next((x for x in interface.assigned if x.address == self.assigned or self._is_neighbour(x)), None)
         is_first = first is not None and first.is_floating
         return is_first and isinstance(self.address, IPv4Interface) and self.is_in_subnet(interface)
@@ -131,7 +139,8 @@ class FloatingIp(NamedTuple):
             found = [each for each in interfaces if each.name == self.interface]
             error: ConfigError = AddressError(f"this host has no interface {self.interface}", f"choose one of {names}")
         else:
-            longest = max([0, *map(self.prefix_on, interfaces)])  # As the kernel chooses a route.
+            # The longest prefix wins, as for a route. The 0 excludes the -1 of the interfaces that do not fit.
+            longest = max([0, *map(self.prefix_on, interfaces)])
             found = [each for each in interfaces if self.prefix_on(each) == longest]
             which = f"{' and '.join(each.name for each in found)} are" if found else f"none of {names} is"
             # This is no AddressError, because the status of a node must show the advice too.
@@ -146,7 +155,8 @@ class FloatingIp(NamedTuple):
 
     def why_own(self, interfaces: list[Interface]) -> str:
         """Return a message if this is a permanent address of the host, which no failover would move; else empty."""
-        own = [at.name for at in interfaces if not all(each.is_floating for each in self.copies(at))]
+        # The names of the interfaces that have this IP without the short lifetime.
+        own = [place.name for place in interfaces if not all(each.is_floating for each in self.copies(place))]
         return f"{self.address.ip} is this host's own address, on {own[0]}" if own else ""
 
     def usable_interface(self, interfaces: list[Interface], *, expires: bool) -> Interface:
@@ -161,17 +171,19 @@ class FloatingIp(NamedTuple):
     def additions(self, interface: Interface, *, expires: bool, has_prefix: bool = False) -> list[str]:
         """Return the commands of ``ip`` that add the address, or renew its lifetime."""
         lifetime = LIFETIME_S if expires else "forever"
-        at = interface.name
+        device = interface.name
         has_subnet = self.is_in_subnet(interface)
         form = self.address if has_prefix else self.assigned
-        add = f"address replace {form} dev {at} valid_lft {lifetime} preferred_lft"
+        # Each branch below continues this command with the value of preferred_lft.
+        add = f"address replace {form} dev {device} valid_lft {lifetime} preferred_lft"
         # Connections of the host must not take this address as their source, or a failover would break them. So it gets
         # no route of its own, and in IPv6 it is deprecated. Duplicate address detection would take over a second.
         if isinstance(self.address, IPv6Interface):
             return [f"{add} 0 nodad {'noprefixroute' if has_subnet else f'metric {ROUTE_METRIC}'}"]
         if has_prefix:
             return [f"{add} {lifetime} metric {ROUTE_METRIC}"]
-        route = f"route replace {self.address.network} dev {at} src {self.address.ip} metric {ROUTE_METRIC}"
+        route = f"route replace {self.address.network} dev {device} src {self.address.ip} metric {ROUTE_METRIC}"
+        # A /32 brings no route to its subnet. So add one, unless the host has it, or the subnet is just this address.
         return [f"{add} {lifetime}", *([] if has_subnet or self.address == self.assigned else [route])]
 
 
@@ -220,6 +232,7 @@ def read_and_run(names: Iterable[str], commands: Sequence[str]) -> tuple[dict[st
 def delete(address: Address, interface: str) -> None:
     """Delete an address from an interface; raise `ZraftError` if it stays."""
     if error := _ip(f"address delete {address} dev {interface}")[1]:
+        # Read the interface again, to see whether the address is still there.
         left = read_and_run([interface], [])[0].get(interface)
         if left is not None and any(each.address == address for each in left.assigned):  # Else it has just expired.
             raise ZraftError(error)
@@ -256,6 +269,7 @@ def _ip(*commands: str) -> tuple[str, str]:
     done = subprocess.run(words, input=lines, capture_output=True, text=True, errors="replace", check=False)  # noqa: S603
     if "BusyBox" in done.stderr:
         raise AddressError("the ip of BusyBox lacks options", "install iproute2")
+    # `ip` names the failed command by its line number. The error is that command, and the first line of stderr.
     failed = re.search(r"^Command failed -:(\d+)", done.stderr, re.MULTILINE)
     what = f"ip {commands[int(failed[1]) - 1 if failed else 0]}"
     return done.stdout, f"{what}: {''.join(done.stderr.splitlines()[:1])}" if done.returncode else ""

@@ -23,7 +23,7 @@ _PIECE = 100_000
 Linux refuses a variable of over 128 KiB (MAX_ARG_STRLEN).
 """
 PREFIX = "floating-ip: "
-"""Begins the program's own lines of output. A node of version 0.16 parses the following ones: see `reports`."""
+"""Begins the program's own lines of output. A node of version 0.16 parses the lines below, so they must not change."""
 LEFT = f"{PREFIX}the command has exited, but left process "
 """Reports that processes outlive the command. The line continues with their ids."""
 NONE_LEFT = f"{PREFIX}those processes have ended"
@@ -79,10 +79,13 @@ class Call(NamedTuple):
     def parse(cls, arguments: Sequence[str], program: tuple[str, ...] = ON_PATH) -> "Call":
         """Read ``[--oneshot] ADDRESS... [EVENT ... | -- COMMAND...]``."""
         expires = not arguments or arguments[0] != "--oneshot"
-        words = (*arguments[0 if expires else 1 :], "")
-        end = next((at for at, word in enumerate(words) if word in ("--", *EVENTS)), len(words) - 1)
-        command, event = (words[end + 1 : -1], "") if words[end] == "--" else ((), words[end])
-        return cls(words[:end], command, event, expires, program)
+        words = tuple(arguments if expires else arguments[1:])
+        for at, word in enumerate(words):  # The addresses end at "--", or at the name of an event.
+            if word == "--":
+                return cls(words[:at], words[at + 1 :], "", expires, program)
+            if word in EVENTS:
+                return cls(words[:at], (), word, expires, program)
+        return cls(words, (), "", expires, program)
 
     @classmethod
     def of(cls, run: Sequence[str]) -> "Call | None":
@@ -107,7 +110,8 @@ class Call(NamedTuple):
             end = ("--", *self.command)
         else:
             end = (self.event,) if self.event else ()
-        return (*self.program, *(() if self.expires else ("--oneshot",)), *self.addresses, *end)
+        options = () if self.expires else ("--oneshot",)
+        return (*self.program, *options, *self.addresses, *end)
 
 
 def _usual(text: str) -> str:

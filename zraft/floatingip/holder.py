@@ -23,6 +23,9 @@ class Holder:
     """Holds the addresses during one run of the job. Raises `ZraftError` if this host cannot hold them now.
 
     `say` and `warn` get lines for the log. With `expires`, the addresses get a short lifetime, and must be renewed.
+
+    Call `await_free`, then `add`, and then `renew` every `RENEW_EVERY_S`. To *announce* an address is to tell the
+    neighbours in the subnet that it is at this host now.
     """
 
     def __init__(
@@ -37,8 +40,9 @@ class Holder:
         self._places = {each.fitted_to(interface): interface for each, interface in chosen.items()}
         """The interface of each address, as it was at the start or at its last change that matters."""
         self._prefixed = {each for each, at in self._places.items() if expires and self._takes_prefix(each, at)}
-        """The IPv4 addresses that are added with their prefix instead of as /32: see `FloatingIp.needs_prefix`."""
+        """The IPv4 addresses that are added with their prefix, not as /32, since the host has none in their subnet."""
         self._renewals = 0
+        """The number of renewals since the last change. Setting it to 0 starts the first announcements again."""
         self._usable_at = time.monotonic()
         """When all addresses were last usable."""
 
@@ -78,6 +82,7 @@ class Holder:
         except OSError as error:  # IPv6 cannot send for a second after the link has come up.
             return f"cannot ask whether another host has an address: {error.strerror}"
         listed = " and ".join(map(str, taken))
+        # If no address is taken, `listed` is empty, and so is the result.
         return listed and f"another device still answers for {listed}; check that no other host has this address"
 
     def add(self) -> None:
@@ -102,26 +107,33 @@ class Holder:
             time.sleep(PROBE_WAIT_S)
 
     def renew(self) -> str:
-        """Renew the addresses, and restore removed ones; return why that has failed for `LINK_DOWN_S`, if it has."""
+        """Renew the addresses, and restore removed ones; return why that has failed for `LINK_DOWN_S`, if it has.
+
+        `before` is an interface as it is stored in `_places`, and `now` as it was just before this renewal.
+        """
         seen, error = self._read_and_renew()
         troubles = (_trouble(each, before, seen.get(before.name)) for each, before in self._places.items())
+        # Take the first trouble with an interface, and else the error of `ip`.
         if trouble := next(filter(None, troubles), error):
             self._renewals = 0
             return trouble if time.monotonic() > self._usable_at + LINK_DOWN_S else ""
         self._usable_at = time.monotonic()
         for each, before in self._places.items():
-            if (now := seen[before.name]).mac != before.mac:
+            if (now := seen[before.name]).mac != before.mac:  # The neighbours must learn the new Ethernet address.
                 self._places[each] = before._replace(mac=now.mac)
                 self._renewals = 0
-            if each in self._prefixed and not each.needs_prefix(now):  # The host's new address must be the primary.
+            if each in self._prefixed and not each.needs_prefix(now):
+                # The host has got an address of its own in the subnet, which must become the primary one. So add the
+                # floating IP as /32, and delete its form with the prefix.
                 self._prefixed.remove(each)
                 self._places[each] = now
                 self._read_and_renew()
                 delete(each.address, now.name)
-            elif not each.copies(now):
+            elif not each.copies(now):  # It had been removed, and this renewal has added it again.
                 self._say(f"{each.address} is here again, on {now.name}")
                 self._renewals = 0
-            elif each.precedes_own(now):  # Programs take the first address of an interface for that of the host.
+            elif each.precedes_own(now):
+                # Programs take the first address of an interface for that of the host. Added again, this one is last.
                 delete(each.assigned, now.name)
                 self._read_and_renew()
         self._announce_if_due()

@@ -83,6 +83,7 @@ def main(arguments: list[str]) -> int:
         return NOT_RUNNABLE
     service = Service(call.command, call.ips) if call.command else None
     try:
+        # Outside of any hook, the program acts as the leader hook does.
         if (call.event or os.environ.get("ZRAFT_EVENT", "leader")) != "leader":
             return _follow(addresses, service, expires=call.expires)
         return _lead(addresses, service) if call.expires else _add_once(addresses)
@@ -133,10 +134,14 @@ def _hold(holder: Holder, signals: SignalQueue) -> int:
 
 
 def _hold_for(service: Service, holder: Holder, signals: SignalQueue) -> int:
-    """Run the command, and hold the addresses until none of its processes is left."""
+    """Run the command, and hold the addresses until none of its processes is left.
+
+    Each turn of the loop handles one signal, renews the addresses if that is due, and looks at the command. The command
+    is ended after a stop signal, or when an address cannot be held. Once it has an exit code, its other processes are.
+    """
     service.start()
-    code = None
-    trouble = ""
+    code = None  # The exit code of the run, once it has one.
+    trouble = ""  # The first reason why an address cannot be held.
     renew_at = time.monotonic() + RENEW_EVERY_S
     if _is_stopped(signals, 0):  # The command may have started too late for that signal.
         service.end()
@@ -144,14 +149,15 @@ def _hold_for(service: Service, holder: Holder, signals: SignalQueue) -> int:
         received = signals.take(max(0.0, min(renew_at - time.monotonic(), service.due_in_s)))
         if received is not None and received.number in _STOP:
             is_from_keeper = service.is_from_keeper(received.sender)
+            # The terminal and the keeper signal the whole process group. Only the keeper's stop may be a planned one.
             service.end(has_signal=received.is_from_terminal or is_from_keeper, may_finish=is_from_keeper)
         elif received is not None and received.number == signal.SIGURG and service.is_from_keeper(received.sender):
             service.cut_short()
         if time.monotonic() >= renew_at:
             renew_at = time.monotonic() + RENEW_EVERY_S
-            found = holder.renew()
-            if found and not trouble:
-                trouble = found
+            new_trouble = holder.renew()
+            if new_trouble and not trouble:
+                trouble = new_trouble
                 service.lose_address()
         ended = service.look()
         code = ended if code is None else code

@@ -36,7 +36,18 @@ def stop_setting() -> dict[str, Any]:
 
 
 class Service:
-    """A command that runs while the host has `addresses`, which are without prefix lengths."""
+    """A command that runs while the host has `addresses`, which are without prefix lengths.
+
+    After `start`, the caller calls `look` repeatedly, until that returns an exit code and no process is left. `end`
+    stops the command. In a planned stop, it gets the long *stop grace*, and otherwise the short grace period.
+
+    The node's `_setting` says what an exit of the command means:
+
+    * ``may_exit``: the addresses stay after an exit with 0. With ``may_fail``, they also stay after most failures.
+    * ``reports_failure``: a failure is reported at once, and the remaining processes *linger*: they get a moment to
+      exit.
+    * ``daemon_within_ms``: the command is a service. If it exits with 0 that soon, it goes on in its other processes.
+    """
 
     code: int | None = None
     """The exit code of the command, as a shell gives it; None while it runs."""
@@ -70,7 +81,7 @@ class Service:
         self._has_own_group = self._signal_to is not SignalTo.ALL or "stop_signal" in stop
         """Whether the command has a process group of its own, so that only this program signals it."""
         self._daemon_within_ms: int | None = self._setting.get("daemon_within_ms")
-        """For a service, see `zraft.hooks.deciding.restart_policy`; None in other modes, and under version 0.15."""
+        """How soon a service must exit to count as a daemon's start; None in other modes, and under version 0.15."""
         self._keeper = int(status_fields(os.getsid(0)).get("PPid", 0)) if "ZRAFT_HOOK_API" in os.environ else None
         """The pid of the keeper; None outside a hook. A hook leads its own session, and its parent is the keeper."""
 
@@ -175,23 +186,30 @@ class Service:
         Return the exit code of the run if the command has ended it, and None while the run continues.
         """
         now = boot_ms()
+        # Note the command's exit. As in a shell, a signal gives the code 128 plus its number.
         if (ended := self._tree.reap()) is not None and self.code is None:
             self.code = ended.code if ended.code >= 0 else 128 - ended.code
             self._report_at = now + LEFT_AFTER_MS
         if self.code == 0:  # The command may have started a daemon.
             self._timeout_at = inf
         self._tree.act(now)
+
+        # Apply the time limit.
         if self.has_processes and now >= self._timeout_at and not self._is_ending:
             if self.code is None:
                 print(_TIMEOUT_LINE, file=sys.stderr, flush=True)
                 self.code = TIMED_OUT
                 self._report_at = now + LEFT_AFTER_MS
             self._terminate()  # As in any hook, a command that has failed keeps its result.
+
+        # Report a failure that has left processes. Removing the key makes sure that this happens once.
         is_failure_ignored = self._setting.get("may_fail") and self.code not in (RUN_AGAIN, *CANNOT_RUN)
         if self.code and self.has_processes and not self._is_ending and self._setting.pop("reports_failure", False):
             self._reports.send({"kind": "exited", "exit_code": self.code})  # The run ends only with its last process.
             self._lingers_until = now + LINGER_MS
             self._timeout_at = inf
+
+        # Decide whether the run is over.
         if self._is_ending:
             return self.code
         if self.code and not is_failure_ignored:
@@ -204,7 +222,7 @@ class Service:
             return None
         if self._setting:
             print("floating-ip: the command has exited with 0; if it may, set mode: oneshot", file=sys.stderr)
-        return int(bool(self._setting))
+        return int(bool(self._setting))  # In a hook, this exit is a failure, so 1. Outside of one, it is 0.
 
     def _end_of_service(self, ended: Exit, now: float, daemon_within_ms: int) -> int | None:
         """Return 0 for a service that has exited with 0, or None while it goes on as a daemon."""
@@ -225,6 +243,7 @@ class Service:
             self._has_reported_crash = True
             self._reports.send({"kind": "crashed", "daemon_crash": self._tree.daemon_crash})
         if now >= self._report_at:
+            # The exit is reported once. If processes are left, their end is reported later.
             self._report_at, self._has_reported = inf, self.has_processes
             if self._setting.get("may_exit"):
                 self._reports.send({"kind": "exited", "exit_code": self.code})

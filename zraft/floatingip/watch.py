@@ -44,7 +44,7 @@ class LinkJudge:
     def __init__(self, call: Call) -> None:
         self._call = call
         self.failing_since = -inf
-        """Since when the host cannot hold the addresses; infinite if it can."""
+        """Since when the host cannot hold the addresses; ``inf`` if it can, and ``-inf`` until it first could."""
         self.held: dict[str, tuple[FloatingIp, Interface]] = {}
         """The addresses that are here, by their text, each with its interface."""
         self._homes: dict[FloatingIp, str] = {}
@@ -54,6 +54,7 @@ class LinkJudge:
         """Record which addresses are here; return why the host cannot hold them, or "" if no failure counts."""
         try:
             addresses = dict(zip(self._call.ips, parse_all(self._call.addresses), strict=True))
+            # For each address, find the interface that has it now, if any. Then check that each could be held.
             self.held = {text: (each, at) for text, each in addresses.items() for at in interfaces if each.is_on(at)}
             for each in addresses.values():
                 self._check_home(each, each.usable_interface(interfaces, expires=self._call.expires))
@@ -67,11 +68,11 @@ class LinkJudge:
 
         The clients are not on that other interface.
         """
-        found = floating.prefix_on(chosen)
-        wanted = floating.address.network.prefixlen
-        if found == wanted:
+        found_prefix = floating.prefix_on(chosen)
+        wanted_prefix = floating.address.network.prefixlen
+        if found_prefix == wanted_prefix:
             self._homes[floating] = chosen.name
-        elif found < wanted and self._homes.get(floating, chosen.name) != chosen.name:
+        elif found_prefix < wanted_prefix and self._homes.get(floating, chosen.name) != chosen.name:
             raise ZraftError(f"{self._homes[floating]} has lost its own address")
 
     def failed(self, error: Exception, now_s: float) -> str:
@@ -107,6 +108,7 @@ class LinkWatch:
         while True:
             time.sleep(LOOK_EVERY_S)
             if self._judge.failing_since == inf and not self._judge.held:
+                # A standby without a failure sleeps until the kernel reports a change.
                 select.select([changes], [], [])
             with suppress(OSError):  # No message is left, or some were lost. Their contents do not matter.
                 while changes.recv(1, socket.MSG_DONTWAIT):

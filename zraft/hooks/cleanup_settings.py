@@ -24,13 +24,18 @@ _CHECKSUMS = 1 << 20
 
 def cleaners_of(settings: HookSettings) -> dict[str, Program]:
     """Return the follower hook and the stop hook by event, in this order, if they run a command of the user."""
-    return {event: each for event in CLEANERS if (each := settings.programs.get(event)) and each.own_command}
+    cleaners = {}
+    for event in CLEANERS:
+        program = settings.programs.get(event)
+        if program and program.own_command:
+            cleaners[event] = program
+    return cleaners
 
 
 def new_debt(settings: HookSettings) -> Debt:
     """Return the pending cleanup that a new run of the leader hook creates. Its `links` are not known yet."""
     leader = settings.programs.get("leader")
-    cleaner = next(iter(cleaners_of(settings)), "")
+    cleaner = next(iter(cleaners_of(settings)), "")  # "follower", else "stop", else none.
     is_oneshot = leader is not None and bool(leader.own_command) and leader.mode is Mode.ONESHOT
     lacks_mode = leader is not None and bool(leader.own_command) and not leader.is_mode_given
     if not (cleaner or is_oneshot or lacks_mode):
@@ -65,8 +70,10 @@ def place_to_repair(settings: HookSettings, links: str) -> str:
         return ""
     cwd = hook.cwd or settings.cwd
     is_program = hook.own_command is not None and hook.file == hook.own_command.program
+    # `as_it_stood` replaces each link in a path by its target in the snapshot.
     path = os.path.normpath(os.path.join(as_it_stood(cwd, links), hook.file))
-    if is_program:  # An absolute path among the arguments is passed on as it is written.
+    # The keeper applies the links of the directory to the program too, but passes arguments on as they are written.
+    if is_program:
         path = as_it_stood(path, on_the_way_to(cwd, links))
     return path.encode(errors="backslashreplace").decode()
 

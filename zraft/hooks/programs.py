@@ -93,12 +93,15 @@ class Program(msgspec.Struct, frozen=True):
     is_bundled: bool = False
     """Whether the hook is an unchanged default hook of zraft."""
     is_mode_given: bool = True
+    """Whether the hook has a mode. If not, `mode` is ``any``, but an exit may still mean that it started a service."""
     path_env: Mapping[str, str] = {}
     """The environment variables that put ``zraft`` on the hook's PATH."""
     addresses: Call | None = None
     """The floating IPs that a hook holds or removes, and the command behind them; None for any other hook."""
     inherits_env: bool = False
+    """Whether the hook gets the node's whole environment."""
     signal_to: SignalTo = SignalTo.ALL
+    """Which of the hook's processes get the stop signal first."""
     stop_signal: int = signal.SIGTERM.value
     restarts_on_success: bool = False
     file: str = ""
@@ -128,6 +131,7 @@ class Program(msgspec.Struct, frozen=True):
         command = self.own_command
         if command is None or not command.program.endswith("sh"):
             return False
+        # The command is: sh -c LINE. The slices allow for missing arguments.
         return command.arguments[:1] == ("-c",) and has_pipeline("".join(command.arguments[1:2]))
 
 
@@ -196,7 +200,9 @@ class HookSettings(msgspec.Struct, frozen=True):
     def host_of(self, node: NodeId | None) -> str:
         """Return the name or IP address of a node's host, from its client endpoint; empty if that is unknown."""
         endpoint = self.endpoints.get(node or "", "")
-        return "localhost" if endpoint.startswith("ipc://") else endpoint and host_of(endpoint)
+        if endpoint.startswith("ipc://"):
+            return "localhost"
+        return host_of(endpoint) if endpoint else ""
 
     @property
     def lasting(self) -> bool | None:
@@ -204,9 +210,10 @@ class HookSettings(msgspec.Struct, frozen=True):
 
         None for a hook without a mode: its effects last if it exits by itself.
         """
-        given = {event for event, program in self.programs.items() if not program.is_bundled}
+        user_events = {event for event, program in self.programs.items() if not program.is_bundled}
         leader = self.programs.get("leader")
-        if leader is not None and "leader" in given and not leader.is_mode_given and given & {*CLEANERS}:
+        lacks_mode = leader is not None and "leader" in user_events and not leader.is_mode_given
+        if lacks_mode and user_events & {*CLEANERS}:
             return None
         return leader is not None and leader.mode is Mode.ONESHOT
 
@@ -281,6 +288,7 @@ def _program(config: Config, event: str, found: Hook) -> Program:
         path_env=script_env.path_env,
         is_bundled=bundled.is_default(found),
         is_mode_given=mode is not None,
+        # None without floating IPs; otherwise their call, with the user's command behind it.
         addresses=found.floating_ips and found.floating_ips._replace(command=found.words),
         inherits_env=found.inherit_env,
         signal_to=SignalTo(found.sigterm),
@@ -345,6 +353,7 @@ def run_order(
         "user": program.user,
         "timeout_ms": program.timeout_ms,
         "grace_ms": settings.grace_ms,
+        # For the leader hook, the caller adds the script lease ("office"), its deadline, and the cleanup afterwards.
         "deadline_ms": None,
         "office": None,
         "follows": follows,
@@ -372,6 +381,7 @@ def run_order(
         order["names_programs"] = True
     if program.addresses is None:
         return order
+    # The hook is the address holder. Tell it whether the addresses stay after the command has exited, or has failed.
     may_exit = event == "leader" and program.mode is not Mode.SERVICE
     node_variables = base_environment(settings.base_env)
     may_fail = may_exit and program.may_fail_behind_addresses
@@ -413,7 +423,7 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
     passed = base_environment(settings.base_env, inherits=program.inherits_env)
     if event == "leader" and program.signal_to is SignalTo.MAIN:
         passed[STOP_SETTING] = _stop_setting(program, settings.stop_grace_ms)
-    if settings.base_env.get(FINDING[0]):
+    if settings.base_env.get(FINDING[0]):  # The node finds its cluster through DNS.
         passed |= {name: settings.base_env[name] for name in FINDING if name in settings.base_env}
     return passed | dict(program.env) | dict(program.path_env) | {name: str(value) for name, value in own.items()}
 

@@ -45,18 +45,20 @@ _ENV_FILE_CONTENT = "env_file_content"
 
 def differing_keys(one: Values, other: Values, *, but: Collection[str] = ()) -> list[str]:
     """Return the keys in which two jobs differ, apart from the fields that `but` names, and `UNKNOWN` values."""
-    return [
-        key
-        for key in one | other
-        if key.rpartition(".")[2] not in but
-        if one.get(key) is not UNKNOWN and other.get(key) is not UNKNOWN and one.get(key) != other.get(key)
-    ]
+    keys = []
+    for key in one | other:
+        _, _, field = key.rpartition(".")
+        is_known = one.get(key) is not UNKNOWN and other.get(key) is not UNKNOWN
+        if field not in but and is_known and one.get(key) != other.get(key):
+            keys.append(key)
+    return keys
 
 
 def values_of(job: Job) -> Values:
     """Return the fields of a job by key. Those of a script are left out if they have their default values."""
     values: Values = {}
     for event, script in job.scripts.items():
+        # `as_written` is only another spelling of the command. Taking it as its own default leaves it out.
         default = asdict(type(script)()) | {"as_written": script.as_written}
         values |= {f"{event}.{name}": value for name, value in asdict(script).items() if value != default[name]}
     return values | {name: value for name, value in asdict(job).items() if name not in PROGRAMS}
@@ -82,7 +84,7 @@ def reported_values(report: Report) -> Values:
     """Return `reported_job` as values by key, with the effective mode, and checksums in place of the variables."""
     job = reported_job(report)
     values = values_of(job)
-    # A version that does not report a stop grace has none.
+    # Collect the keys that are UNKNOWN if the report lacks them. A version that does not report a stop grace has none.
     names = [name for name in Job.__struct_fields__ if name not in (*PROGRAMS, "stop_grace_ms")]
     for event, script in job.scripts.items():
         file = _setting(report, f"{event}.env_file")
@@ -95,6 +97,7 @@ def reported_values(report: Report) -> Values:
 
 
 def _reported_fields(report: Report, prefix: str, kind: type[Hooks | HookProgram | HookCheck]) -> dict[str, Any]:
+    """Return the fields of the section `kind` for which the report has a value under `prefix`."""
     found = {name: report.settings.get(f"{prefix}.{name}", Setting()).value for name in kind.__struct_fields__}
     return {name: value for name, value in found.items() if value is not None}
 
@@ -124,12 +127,16 @@ class _Host(NamedTuple):
     @classmethod
     def of(cls, report: Report) -> "_Host":
         job = reported_job(report)
+        # The other hooks have the job's general timeout, unless the reported values name their own.
         timeouts = {f"{event}.timeout_ms": job.timeout_ms for event in job.scripts if event not in ("leader", "check")}
         return cls(timeouts | reported_values(report) | {"release": report.release or UNKNOWN}, report.file)
 
 
 def differences(reports: Mapping[NodeId, Report]) -> Iterator[Difference]:
-    """Yield each aspect in which the jobs of these nodes differ."""
+    """Yield each aspect in which the jobs of these nodes differ.
+
+    It compares each pair of nodes, and then sorts the nodes into groups for each aspect that any pair has shown.
+    """
     hosts = {name: _Host.of(reports[name]) for name in sorted(reports)}
     aspects_by_pair = {
         (one, other): _aspects(hosts[one], hosts[other]) for one in hosts for other in hosts if one < other
@@ -138,6 +145,7 @@ def differences(reports: Mapping[NodeId, Report]) -> Iterator[Difference]:
         groups: list[list[NodeId]] = []
         # A node that differs from none of the others does not report this aspect, so it is in no group.
         for name in sorted({name for pair, aspects in aspects_by_pair.items() if aspect in aspects for name in pair}):
+            # Find the first group with whose members this node agrees.
             group = next(
                 (each for each in groups if all(aspect not in aspects_by_pair[other, name] for other in each)), []
             )
@@ -179,6 +187,7 @@ def _aspects(one: _Host, other: _Host) -> list[str]:
         if name == "command":
             differs = not _is_same_command(event, one, other)
         else:
+            # A setting counts if both hosts have the script, or if it belongs to no script.
             differs = (f"{event}.command" in one.values) == (f"{event}.command" in other.values)
         if differs:
             found.append(_aspect_of(key))
@@ -186,6 +195,7 @@ def _aspects(one: _Host, other: _Host) -> list[str]:
 
 
 def _aspect_of(key: str) -> str:
+    """Return the name under which users see a difference in this key."""
     if key.endswith(_ENV_FILE_CONTENT):  # The scripts usually share one file.
         return "env_file"
     if key.startswith("check.") and key != "check.env":
@@ -219,4 +229,5 @@ def _spellings(word: str, host: _Host, event: str) -> set[str]:
     home = os.path.dirname(host.file)
     project = os.path.dirname(home) if os.path.basename(home) == RUN_DIRECTORY else home
     roots = filter(None, (host.values.get(f"{event}.cwd"), project))
+    # Replace each root by "." where it stands as a whole path, or as the beginning of one.
     return {word, *(re.sub(rf"(?<![\w./-]){re.escape(root)}(?![\w.-])", ".", word) for root in roots)}

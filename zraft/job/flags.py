@@ -44,7 +44,11 @@ def parse_flags(
     job: Sequence[str] | None = None,
     run_directory: Path | None = None,
 ) -> JobEdit:
-    """Return what the texts of the flags mean in the working directory; raise `ConfigError` if one is invalid."""
+    """Return what the texts of the flags mean in the working directory; raise `ConfigError` if one is invalid.
+
+    Each parameter is the text of one flag, and None if that was not given. `job` has the words after ``--``. Relative
+    paths of scripts start at ``--cwd``, and that of the `env_file` at the directory of the user's shell.
+    """
     if job is not None and leader is not None:
         raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one job")
     if check is not None and leader_check is not None:
@@ -132,6 +136,7 @@ def _job(words: Sequence[str], here: str) -> TypedLine:
 
 def _checked(command: TypedLine, flag: str) -> TypedLine:
     """Return the command; raise `ConfigError` if it is not UTF-8, or is too long."""
+    # Python decodes bytes that are not UTF-8 to these surrogates.
     if any("\ud800" <= each <= "\udfff" for each in command.line + command.cwd):
         raise ConfigError(f"{flag}: the command or this directory's name is not UTF-8; put the command into a file")
     if command.is_job and len(json.dumps(command.line)) > _JOB_BYTES_MAX:
@@ -158,6 +163,7 @@ def _stop_grace(text: str) -> float | Literal["none"] | None:
 
 
 def _keyword(text: str, kind: object, flag: str) -> str:
+    """Return the text if it is one of the words that the `Literal` type `kind` allows; else raise `ConfigError`."""
     try:
         return str(convert(text, kind, strict=False))
     except ValueError as error:
@@ -173,4 +179,5 @@ def _stop_signal(text: str) -> str:
 
 
 def _is_none(text: str) -> bool:
+    """Return whether a text is the word ``none``, and not the name of an existing file."""
     return text == NONE and not os.path.isfile(text)

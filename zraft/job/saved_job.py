@@ -33,6 +33,7 @@ def values_of(settings: Config, record: JobRecord) -> Values:
         event, _, name = key.partition(".")
         if name == "command":
             values[key] = str(value)
+            # This is the default. A configured directory comes later, and replaces it.
             values[f"{event}.cwd"] = os.path.dirname(settings.path)
         elif name and name != "floating_ips":
             values[key] = sorted(value) if name == "env" else value
@@ -77,6 +78,7 @@ def _program(settings: Config, path: str) -> str | None:
     job = Job.of(settings.hooks).leader
     if job is None or not job.inherit_env or not (line := job.line) or _may_set_path(job):
         return None
+    # The first word of the first command.
     name = next(iter(next(simple_commands(line)).words), None)
     if not name or "/" in name:
         return None
@@ -84,6 +86,7 @@ def _program(settings: Config, path: str) -> str | None:
 
 
 def _may_set_path(job: Hook) -> bool:
+    """Return whether the job's own variables set PATH; also True if its `env_file` cannot be read."""
     try:
         return "PATH" in job.env or (job.env_file is not None and "PATH" in read_env_file(job.env_file, once=False))
     except ConfigError:  # `job show` and the check of the scripts report the file.

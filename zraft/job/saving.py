@@ -47,8 +47,8 @@ def written_in(file: Path, text: str, edit: JobEdit) -> tuple[str, tuple[str, ..
         text = with_scripts(text, before, after, file)
     except UnusualLayout:
         return text, ()  # `unkept` then says that the flags count for this start only.
-    notes = (*(f"{each} in {file}" for each in _losses(before, after)), *_without_variables(before, after))
-    return text, notes
+    losses = [f"{each} in {file}" for each in _losses(before, after)]
+    return text, (*losses, *_without_variables(before, after))
 
 
 def unkept(file: Path, text: str, edit: JobEdit, environment: Mapping[str, str]) -> dict[str, str]:
@@ -62,6 +62,7 @@ def unkept(file: Path, text: str, edit: JobEdit, environment: Mapping[str, str])
     without_flags = config.load(file, text=text, env=Additions().added_to(environment))
     notes = {}
     job = Job.of(without_flags.hooks)
+    # Apply the flags one by one to the job that a start without flags gets. A flag that changes it is not kept.
     for key, step in steps_of(edit).items():
         before = job
         job = step.edit.apply(before)
@@ -81,15 +82,18 @@ def _setting(key: str, step: Step, job: Job, part: str) -> tuple[str, str | None
     """Return the name of what a step sets in a part of `job`, and the value that is there."""
     script = job.scripts.get(part)
     if step.field not in _NAMES:
-        return hook_name(part), None if script is None else str(script)
+        command = None if script is None else str(script)
+        return hook_name(part), command
     value = getattr(script if part in PROGRAMS else job, key.rpartition(".")[2], None)
-    return _NAMES[step.field], f"{value / 1_000:.8g}" if isinstance(value, int) else value
+    # A number is a time in milliseconds, which the flags give in seconds.
+    text = f"{value / 1_000:.8g}" if isinstance(value, int) else value
+    return _NAMES[step.field], text
 
 
 def _losses(before: Job, after: Job) -> Iterator[str]:
     """Yield a note for each saved script or setting that the flags remove or replace.
 
-    A plain path that another script replaces gets no note.
+    A plain path that another script replaces gets no note. The caller ends each note with "in FILE".
     """
     for event, old in before.scripts.items():
         new = after.scripts.get(event)
@@ -102,6 +106,7 @@ def _losses(before: Job, after: Job) -> Iterator[str]:
         for name, verb in (("cwd", "runs in"), ("env_file", "reads")):
             was = getattr(old, name)
             now = getattr(new, name)
+            # A path that begins with LOST leads into a project that cannot be found, so its change is no loss.
             if was not in (None, now) and not was.startswith(LOST):
                 change = f"now {verb} {now} instead of {was}" if now else f"no longer {verb} {was}"
                 yield f"the {hook_name(event)} {change}; that is saved"

@@ -102,6 +102,7 @@ class ScriptEnvironment(NamedTuple):
         if program.inherit_env and len(json.dumps(inherited(os.environ))) > INHERITED_BYTES_MAX:
             raise ValueError(f"inherit_env: the environment has over {INHERITED_BYTES_MAX >> 10} KiB; unset a part")
         cwd = program.cwd
+        # If the script's user cannot enter the default directory, and no access control list may allow it, use "/".
         if (
             cwd is None
             and account is not None
@@ -110,6 +111,7 @@ class ScriptEnvironment(NamedTuple):
             cwd = "/"  # As under systemd. A run directory is closed to other users.
         env = ({} if account is None else account.environment) | _read(program.env_file) | program.env
         path_env = _path_env(env.get("PATH", saved_path or os.environ.get("PATH")))
+        # The keeper resolves the links in the project's entries of PATH. Name those that the directory does not cover.
         if saved_path and (
             outside_cwd := [each for each in project_entries(config) if not is_below(each, [cwd or ""])]
         ):
@@ -130,7 +132,7 @@ def inherited(of_node: Mapping[str, str]) -> dict[str, str]:
         for name, text in of_node.items()
         if not name.startswith((PREFIX, f"_{PREFIX}"))
         and name not in ("", "NOTIFY_SOCKET")
-        and SAFE_PATH.get(name) != text
+        and SAFE_PATH.get(name) != text  # PYTHONSAFEPATH is passed on only if the user has set it.
     }
 
 
@@ -148,6 +150,7 @@ def with_all_variables(argv: list[str], env: dict[str, str], cwd: str) -> tuple[
     words = words_of_exec_line(script.line or "")
     if not words or "=" in words[0]:  # env would take such a program for a variable.
         return argv, env
+    # ON_PATH[0] is /usr/bin/env.
     without_shell = Script(Arguments(ON_PATH[0], ("--", *words)), script.floating_ips)
     return [*without_shell.argv], env | {"PWD": cwd}  # The shell would have set that.
 

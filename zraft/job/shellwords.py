@@ -1,6 +1,9 @@
 """Splits a command line for the shell into its simple commands, as far as that is possible without running it.
 
 `shlex` cannot do this: it drops the quotes, and so takes ``";"`` for ``;``, and ``'$A'`` for ``$A``.
+
+`_TOKEN` does the splitting. Each match is a comment, a redirection, an operator or a word, in the group of that name,
+and the other groups are None. The last match is the empty end of the line. An *exec line* is a result of `exec_line`.
 """
 
 import os
@@ -87,8 +90,11 @@ def exec_line(words: Sequence[str]) -> str:
     """
     assignments = [word.partition("=") for word in takewhile(_ASSIGNMENT.match, words)]
     command = [*dropwhile(lambda word: word == "exec", words[len(assignments) :])]
-    env = ["env", *(f"{name}={shlex.quote(value)}" for name, _, value in assignments)] if assignments else []
-    return " ".join(["exec", *env, shlex.join(command)]) if command and command[0] else ""
+    if not command or not command[0]:
+        return ""
+    settings = [f"{name}={shlex.quote(value)}" for name, _, value in assignments]
+    env = ["env", *settings] if settings else []
+    return " ".join(["exec", *env, shlex.join(command)])
 
 
 def words_of_exec_line(line: str) -> list[str]:
@@ -97,8 +103,9 @@ def words_of_exec_line(line: str) -> list[str]:
         words = shlex.split(line)[1:]
     except ValueError:  # An open quote.
         return []
-    typed = [words, words[1:]] if words[:1] == ["env"] else [words]
-    return words if line in map(exec_line, typed) else []
+    # Check that `exec_line` gives this very line again. A leading "env" is either the user's, or was added by it.
+    possible_inputs = [words, words[1:]] if words[:1] == ["env"] else [words]
+    return words if line in map(exec_line, possible_inputs) else []
 
 
 def only_program(line: str) -> tuple[int, str] | None:
@@ -107,6 +114,7 @@ def only_program(line: str) -> tuple[int, str] | None:
     The name is empty if only the running shell knows it.
     """
     tokens = [*_TOKEN.finditer(line.rstrip())]
+    # The first token after the assignments. There always is one, since the end of the line matches too.
     first = next(each for each in tokens if not _ASSIGNMENT.match(each["word"] or ""))
     if any(each["operator"] for each in tokens) or not first["word"] or _NESTED.search(line[: first.end()]):
         return None
@@ -126,12 +134,14 @@ def without_waiting_shell(argv: Sequence[str]) -> list[str]:
         return words
     at, name = found
     if name and name not in SHELL_WORDS:
+        # The line is the last word before the shell's parameters.
         words[-1 - len(command.parameters)] = f"{command.line[:at]}exec {command.line[at:]}"
     return words
 
 
 def has_bash_redirection(line: str) -> bool:
     """Return whether ``&>`` occurs outside quotes in a line, or in the inner line of its ``sh -c '...'``."""
+    # In an inner line, the five characters '"'"' stand for one single quote.
     lines = [line, *(each.replace("""'"'"'""", "'") for each in _INNER_LINE.findall(line))]
     return any(
         token["operator"] == "&" and each.startswith(">", token.end())
@@ -146,7 +156,9 @@ def variables_read(line: str) -> dict[str, bool]:
     The value is True if this shell expands the variable, and False if it is only passed on, as in single quotes.
     """
     words = " ".join(token["word"] or ";" for token in _TOKEN.finditer(line))
+    # This shell expands what is left without escaped characters and single quotes; double quotes protect nothing.
     expanded = {*_VARIABLE.findall(_LITERAL.sub(lambda found: re.sub(r"\\.", "", found["double"] or " "), words))}
+    # Each match has one group that is not empty. That of `read` may have several names.
     set_by_line = {name for found in _SETTING.findall(words) for name in "".join(found).split()}
     return {name: name in expanded for name in _VARIABLE.findall(words) if name not in set_by_line}
 
@@ -170,11 +182,12 @@ def without_values(line: str) -> str | None:
 def simple_commands(line: str) -> Iterator[SimpleCommand]:
     """Yield the simple commands of a valid line, up to its first substitution or here-document."""
     nested = _NESTED.search(line)
+    # Cut the line where its grammar gets too hard.
     line = line if nested is None else f"{line[: nested.start()]}$"  # The $ makes the cut word unknown.
     command = SimpleCommand([], [], "")
     is_redirection_target = False
     at = 0
-    while (token := _TOKEN.match(line, at)) and token.lastgroup:
+    while (token := _TOKEN.match(line, at)) and token.lastgroup:  # At the end of the line, no group matches.
         at = token.end()
         if token["operator"]:
             yield command._replace(end=token["operator"])
@@ -190,11 +203,17 @@ def simple_commands(line: str) -> Iterator[SimpleCommand]:
 
 def wrapped_command(program: str, arguments: Sequence[str | None]) -> list[str | None]:
     """Return the command that a wrapper such as ``timeout 60`` runs; empty for other programs, or unusual options."""
-    # One blank follows each word, so the blanks in a match count the wrapper's own arguments.
+    if program not in _WRAPPERS:
+        return []
+    # One blank follows each word, so the blanks in a match count the wrapper's own arguments. A "$" stands for a word
+    # that is unknown, is empty or has a blank, and matches no pattern.
     words = "".join(f"{each} " if each and " " not in each else "$ " for each in arguments)
-    found = _WRAPPERS[program].match(words) if program in _WRAPPERS else None
-    inner = [*arguments[found[0].count(" ") :]] if found else []
-    return [] if inner and (inner[0] or "").startswith("-") else inner
+    found = _WRAPPERS[program].match(words)
+    if not found:
+        return []
+    inner = [*arguments[found[0].count(" ") :]]
+    has_other_option = inner and (inner[0] or "").startswith("-")
+    return [] if has_other_option else inner
 
 
 def is_interpreter(program: str) -> bool:
@@ -226,7 +245,8 @@ def chain_of(line: str) -> list[SimpleCommand]:
     """Return the commands of a line that fails if any of them does, as ``cd app && ./run``; empty for other lines."""
     if words := words_of_exec_line(line):  # Its arguments are quoted, whatever they look like.
         settings = [*takewhile(_ASSIGNMENT.match, words[1:])] if words[0] == "env" else []
-        return [SimpleCommand(settings, [*words[len(settings) + 1 if settings else 0 :]], "")]
+        program_at = len(settings) + 1 if settings else 0  # After "env" and its assignments.
+        return [SimpleCommand(settings, [*words[program_at:]], "")]
     tokens = [*_TOKEN.finditer(line.strip())]
     if _NESTED.search(line) or any(each["word"] == "!" or each["operator"] not in (None, "&&") for each in tokens):
         return []
@@ -237,10 +257,12 @@ def chain_of(line: str) -> list[SimpleCommand]:
 
 
 def _may_assign(text: str) -> bool:
+    """Return whether a text has an equals sign that is not that of a long option."""
     return "=" in _LONG_OPTION.sub("", text)
 
 
 def _without_value(token: re.Match[str]) -> str:
+    """Return a token with `HIDDEN` for the value that it may assign. The name of a plain assignment stays."""
     text = token["word"] or token["comment"] or ""
     if not _may_assign(text):
         return token[0]

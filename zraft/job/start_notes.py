@@ -1,6 +1,9 @@
 """The notes that ``cluster up``, ``init`` and ``join`` print if the job may not be the one that the user means.
 
 Each public function looks for one kind of surprise, and returns its notes. A *script* is a hook, or the health check.
+
+To *give* the job is to pass ``-- CMD``, which also saves the shell's PATH. A path is *behind a link* if it leads
+through a symbolic link such as ``current``, which a deployment may switch.
 """
 
 import os
@@ -86,6 +89,7 @@ def _moved_program(before: Config, after: Config, edit: JobEdit, shell: Mapping[
         saved_path = JobRecord.of(before).path
     except ValueError:  # The record is damaged, and this very command replaces it.
         return
+    # The first word of the first command.
     name = next(iter(next(simple_commands(job.line)).words), None)
     if saved_path is None or not name or "/" in name or "PATH" in ScriptEnvironment.of(leader, after).env:
         return
@@ -136,14 +140,15 @@ def scripts_behind_link(settings: Config) -> list[str]:
         return []
     if mode_of(job.leader) not in (None, Mode.ONESHOT):
         return []
-    links = (_link_outside_of_directory(each, settings) for each in (*cleanup_hooks, job.leader))
     harm = "After a switch of that link, the new release's follower hook would have to stop the old service."
-    if link := next(filter(None, links), None):
-        fix = f"To prevent that, add --cwd {shlex.quote(link)}"
-        return [f"a hook is behind the link {link}, but its working directory is not. {harm} {fix}"]
-    if path := next(filter(None, map(_absolute_path_behind_link, cleanup_hooks)), None):
-        fix = "To prevent that, write the path relative to --cwd"
-        return [f"a hook's command has the absolute path {path}, which leads through a link. {harm} {fix}"]
+    for hook in (*cleanup_hooks, job.leader):
+        if link := _link_outside_of_directory(hook, settings):
+            fix = f"To prevent that, add --cwd {shlex.quote(link)}"
+            return [f"a hook is behind the link {link}, but its working directory is not. {harm} {fix}"]
+    for hook in cleanup_hooks:
+        if path := _absolute_path_behind_link(hook):
+            fix = "To prevent that, write the path relative to --cwd"
+            return [f"a hook's command has the absolute path {path}, which leads through a link. {harm} {fix}"]
     return []
 
 
@@ -181,6 +186,7 @@ def old_project(file: Path, settings: Config) -> list[str]:
     if job is None or job.command is None or bundled.is_default(job):
         return []
     real = Path(os.path.realpath(file.parent))
+    # `home` is the place of the run directory in its project, and `record` names that project.
     home, record = find_home(real, file.parent if file.parent.is_symlink() else real)
     if home is None or record is None or Path(os.path.realpath(home)) == real:
         return []

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 VARIABLE = "_ZRAFT_CALL_RECORD"
 """The environment variable with the inherited descriptor. The underscore sets it apart from zraft's options."""
 _RECORD = Struct("ddd64s")
+"""The fields of `CallState`: three times, and a name of up to 64 bytes."""
 
 
 class CallState(NamedTuple):
@@ -29,6 +30,7 @@ class CallState(NamedTuple):
     ended_ms: float = 0.0
     """When the last long call ended."""
     machine: str = ""
+    """The name of the state machine whose method is called."""
 
 
 def create() -> int:
@@ -52,6 +54,7 @@ def inherited_descriptor() -> int | None:
     """Return the descriptor of the record that the parent has given to this process; None without one. Call it once."""
     with suppress(KeyError, ValueError, OSError):  # A program in between may have closed the descriptor.
         fd = int(os.environ.pop(VARIABLE))
+        # Its number may belong to another file by now. A record has this size, and no name.
         if (found := os.fstat(fd)).st_size == _RECORD.size and not found.st_nlink:
             return fd
     return None

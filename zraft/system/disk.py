@@ -27,7 +27,9 @@ sync_watcher: ContextVar[SyncWatcher | None] = ContextVar("sync_watcher", defaul
 def write_at(descriptor: int, buffers: Sequence[memoryview], offset: int) -> int:
     """Write buffers at an offset by one system call; return how many bytes it has written."""
     pwritev = getattr(os, "pwritev", None)
-    return int(pwritev(descriptor, buffers, offset)) if pwritev else os.pwrite(descriptor, b"".join(buffers), offset)
+    if pwritev:
+        return int(pwritev(descriptor, buffers, offset))
+    return os.pwrite(descriptor, b"".join(buffers), offset)
 
 
 def has_acl(path: str) -> bool:

@@ -58,15 +58,19 @@ def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> tuple[
         signal.signal(number, signal.SIG_DFL)
     program, *arguments = command
     search = os.fsdecode(environment.get(b"PATH", os.defpath)).split(os.pathsep)
-    code = errno.ENOENT
-    paths = [program] if "/" in program else [os.path.join(each or ".", program) for each in search if program]
+    error_number = errno.ENOENT
+    if "/" in program:
+        paths = [program]
+    else:  # An empty entry of PATH means the working directory, and an empty name is found nowhere.
+        paths = [os.path.join(each or ".", program) for each in search if program]
     for path in paths:
         failure = _execute(path, command, environment)
         if failure == errno.ENOEXEC:
             failure = _execute(SHELL, [SHELL, path, *arguments], environment)
-        if code in _MISSING:  # A file that cannot be run says more than one that is missing.
-            code = failure
-    return NOT_FOUND if code in _MISSING else NOT_RUNNABLE, os.strerror(code)
+        if error_number in _MISSING:  # A file that cannot be run says more than one that is missing.
+            error_number = failure
+    exit_code = NOT_FOUND if error_number in _MISSING else NOT_RUNNABLE
+    return exit_code, os.strerror(error_number)
 
 
 def _execute(path: str, command: Sequence[str], environment: Mapping[bytes, bytes]) -> int:

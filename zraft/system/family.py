@@ -85,6 +85,7 @@ def own_descendants() -> list[int]:
     their place. If not even that works, it waits until it does.
     """
     if _followed is not None:
+        # Without a subreaper: the followed groups, and the followed children that are in none of them.
         groups = living_groups()
         return groups + [pid for pid in _followed if pid > 0 and group_of(pid) not in groups]
     while True:

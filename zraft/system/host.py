@@ -23,7 +23,7 @@ def this_process() -> int:
 
     A process id alone may be used again, and servers that are written in C fork without telling Python.
     """
-    return len(_forks) << 32 | os.getpid()
+    return len(_forks) << 32 | os.getpid()  # The number of forks in the high bits, and the process id in the low ones.
 
 
 def halt_unless(process: int) -> None:

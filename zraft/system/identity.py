@@ -35,6 +35,7 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
             fields = procfs.stat_fields(self.pid)
         except OSError:
             return False
+        # Either another process has the pid by now, or this one is a zombie without any other thread.
         return int(fields[_STARTED]) != self.started or (fields[_STATE] == b"Z" and int(fields[_THREADS]) == 1)
 
     def open(self) -> int | None:

@@ -21,6 +21,7 @@ SNAPSHOT = "_ZRAFT_LINKS"
 TAKE_SNAPSHOT = "_ZRAFT_LINKS_OF"
 """The variable in which a node asks for a snapshot, of a JSON list of directories. The hook does not get it."""
 _MERGED_INTO_USR = ("/bin", "/sbin")
+"""Directories that many systems link into ``/usr``. No deployment switches them."""
 
 
 class Start(NamedTuple):
@@ -39,15 +40,19 @@ def pinned(cwd: str, argv: Sequence[str], env: Mapping[str, str], snapshot: str 
     """
     links = _Links(snapshot)
     start = Start(links.resolve(cwd), [*argv], dict(env))
-    passed = [*links.found()]
-    roots = [cwd, *passed, *start.env.pop(PROJECT_PATH, "").split(os.pathsep)]
+    links_of_cwd = [*links.found()]
+    # Only the entries of PATH below these directories belong to the release.
+    project_roots = [cwd, *links_of_cwd, *start.env.pop(PROJECT_PATH, "").split(os.pathsep)]
     if "PATH" in env:
         entries = env["PATH"].split(os.pathsep)
-        start.env["PATH"] = os.pathsep.join(links.entry(each) if is_below(each, roots) else each for each in entries)
+        start.env["PATH"] = os.pathsep.join(
+            links.entry(each) if is_below(each, project_roots) else each for each in entries
+        )
     if "PWD" in env:  # A shell believes this variable, if it leads to the working directory.
         start.env["PWD"] = start.cwd
     directory, name = os.path.split(argv[0])
-    if is_below(directory, passed):  # The file itself may be a link that must stay, as the python of a venv is.
+    # Resolve only the program's directory. The file itself may be a link that must stay, as the python of a venv is.
+    if is_below(directory, links_of_cwd):
         start.argv[0] = os.path.join(links.resolve(directory), name)
     return start
 
@@ -103,6 +108,7 @@ def is_switched(one: str, other: str) -> bool:
 
 
 def _targets(snapshot: str) -> dict[str, str]:
+    """Return a snapshot as a dictionary from each link to its target."""
     return json.loads(snapshot) if snapshot else {}
 
 
@@ -128,7 +134,9 @@ class _Links:
 
     def __init__(self, snapshot: str = "") -> None:
         self._earlier = _targets(snapshot)
+        """The targets that the snapshot prescribes, by link."""
         self._real: dict[str, str] = {}
+        """Where each path that was seen so far leads; a path that is no link leads to itself."""
 
     def found(self) -> dict[str, str]:
         """Return the links that have been followed so far, with their targets."""

@@ -1,4 +1,8 @@
-"""TCP ports: listens on one for a gateway, and finds the cluster that listens on one."""
+"""TCP ports: listens on one for a gateway, and finds the cluster that listens on one.
+
+A *gateway* is zraft's HTTP server. A supervisor may open its port in advance, and start the gateway's process only when
+the first client connects. So a test connection to a port can start a gateway.
+"""
 
 import errno
 import os
@@ -23,13 +27,14 @@ TCP_KEEP_ALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
 """Keeps a quiet watch in the tables of firewalls, and closes that of a vanished host after 150 s."""
 _ANSWER_S = 0.1
 _LOOPBACK_OF = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing is bound here
+"""For each address that means "all interfaces", the address at which a test connection reaches such a listener."""
 _LISTENING = "0A"
 """TCP_LISTEN in ``/proc/net/tcp``."""
 
 
 def listen(host: str, port: int) -> socket.socket:
     """Return a listening socket for a gateway; raise OSError if there can be none."""
-    listener = _bound(host, port)
+    listener = _bind_unless_taken(host, port)
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # Accepted sockets inherit the options.
         for name, value in (TCP_KEEP_ALIVE | {"TCP_NOTSENT_LOWAT": UNSENT_BYTES_MAX}).items():
@@ -46,7 +51,7 @@ def listen(host: str, port: int) -> socket.socket:
 def bind_error(host: str, port: int) -> OSError | None:
     """Return why a socket cannot listen there; None if it can."""
     try:
-        _bound(host, port).close()
+        _bind_unless_taken(host, port).close()
     except OSError as error:
         return error
     return None
@@ -66,23 +71,26 @@ def answers(host: str, port: int) -> bool:
         return False
 
 
-def _bound(host: str, port: int) -> socket.socket:
-    """Bind a socket, unless that takes the clients of another program.
+def _bind_unless_taken(host: str, port: int) -> socket.socket:
+    """Return a bound socket; raise OSError if it cannot be bound, or would take the clients of another program.
 
-    With SO_REUSEADDR, macOS binds one address although a program listens on all, and the other way round. Only a
-    connection finds such a program. That is the last resort, since it starts a gateway that waits for a client.
+    With SO_REUSEADDR, macOS binds one address although a program listens on all, and the other way round. Only a test
+    connection finds such a program. Since that connection could start a gateway, a trial bind comes first.
     """
     family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
-    _bind(family, address).close()  # It fails for a port in use, and for another host's address, which is never probed.
-    if port and _may_ask(str(address[0])) and answers(str(address[0]), port):
+    # The trial fails for a port in use, and for another host's address, so neither gets a connection. Its socket is
+    # closed at once, and the real one is bound after the test.
+    _bind(family, address).close()
+    ip = str(address[0])
+    if port and _is_surely_local(ip) and answers(ip, port):  # With port 0, the kernel chooses a free one.
         raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
     return _bind(family, address)
 
 
-def _may_ask(address: str) -> bool:
-    """Return whether a program that answers at an address, which could be bound, is on this host.
+def _is_surely_local(address: str) -> bool:
+    """Return whether an address that this host could bind is certain to lead to this host, and so may be tested.
 
-    With ``ip_nonlocal_bind``, Linux also binds a floating IP that another host has. So only loopback is asked there.
+    With ``ip_nonlocal_bind``, Linux also binds a floating IP that another host has. So only loopback counts there.
     """
     return sys.platform != "linux" or ip_address(_LOOPBACK_OF.get(address, address)).is_loopback
 
@@ -110,12 +118,15 @@ def describe_holder(host: str, port: int) -> str:
 def _describe(process: Path) -> str:
     """Return which cluster a process belongs to, given its directory in ``/proc``; empty if it is not zraft."""
     argv = [os.fsdecode(word) for word in (process / "cmdline").read_bytes().split(b"\0")]
+    # An interpreter and its options may come first, as in "python -m zraft".
     if not any(os.path.basename(word) == "zraft" for word in argv[:4]):
         return ""
     options = {option: value for option, value in pairwise(argv) if option in ("--config", "--dir")}
     cwd = (process / "cwd").readlink()
-    if "--config" in options or "--dir" in options:
-        file = cwd / options["--config"] if "--config" in options else cwd / options["--dir"] / "cluster.yaml"
+    if "--config" in options:
+        file = cwd / options["--config"]
+    elif "--dir" in options:
+        file = cwd / options["--dir"] / "cluster.yaml"
     elif locks := [each for each in _open_files(process) if each.endswith("/supervisor.lock")]:
         file = Path(locks[0]).with_name("cluster.yaml")
     else:
@@ -133,13 +144,16 @@ def _listeners(host: str, port: int) -> Iterator[Path]:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError:
         found = socket.getaddrinfo("0.0.0.0", port)  # noqa: S104 - ZeroMQ also takes * and the name of an interface
-    wanted = [ip_address(each[4][0]) for each in found]
+    wanted = [ip_address(socket_address[0]) for _, _, _, _, socket_address in found]
+    # The names under which these sockets appear in /proc/PID/fd. An unspecified address overlaps with every other.
     sockets = {
         f"socket:[{inode}]"
         for address, inode in _listening(port)
         if address in wanted or any(each.is_unspecified for each in (address, *wanted))
     }
-    for process in Path("/proc").glob("[0-9]*") if sockets else ():
+    if not sockets:
+        return
+    for process in Path("/proc").glob("[0-9]*"):
         if sockets & _open_files(process):
             yield process
 
@@ -150,12 +164,15 @@ def _listening(port: int) -> Iterator[tuple[IPv4Address | IPv6Address, str]]:
         with suppress(*UNREADABLE), open(f"/proc/net/{table}") as file:
             for _, local, _, state, *rest in map(str.split, file):
                 if state == _LISTENING and local.endswith(f":{port:04X}"):
-                    # The address is printed as numbers of 32 bits.
+                    inode = rest[5]  # The tenth column; see proc_net(5).
+                    # The address is printed in hex, as numbers of 32 bits in the byte order of this host.
                     words = (int(local[at : at + 8], 16) for at in range(0, local.index(":"), 8))
-                    yield ip_address(b"".join(word.to_bytes(4, sys.byteorder) for word in words)), rest[5]
+                    packed = b"".join(word.to_bytes(4, sys.byteorder) for word in words)
+                    yield ip_address(packed), inode
 
 
 def _open_files(process: Path) -> set[str]:
+    """Return what the descriptors of a process lead to: paths, and names such as ``socket:[INODE]``."""
     found = set()
     with suppress(*UNREADABLE):
         for descriptor in (process / "fd").iterdir():

@@ -71,6 +71,10 @@ class ProcessTree:
     Unless `signal_to` is ``ALL``, some processes get `stop_signal` late, so that a worker can wait for its task.
     With `watches_daemon`, the tree notes a `daemon_crash`. No method waits: call `act` and `reap` at `due_ms` and after
     SIGCHLD.
+
+    To end the tree, call `terminate` for the stop signal, and `kill_at` for the time of SIGKILL. The processes that
+    `terminate` leaves out are *spared*, and `act` signals them when their turn has come. As in kill(2), ``-pid`` is the
+    command's process group. On a system that `family.knows_only_groups`, that group stands for all descendants.
     """
 
     def __init__(
@@ -173,6 +177,7 @@ class ProcessTree:
 
     def reap(self) -> Exit | None:
         """Collect the processes that have exited; return the exit of the command if it is among them."""
+        # First collect all children that have exited. A pid of None says that others are still running.
         found = None
         has_children = False
         crash = None
@@ -258,14 +263,15 @@ class KillRounds:
         self.began = True
         seen = kill_descendants(spared)
         if self._stuck_at is not None and now_ms < self._stuck_at and {*seen} - self._seen:
-            self._pause_ms = 0.0  # A round may reach only one generation: see `family.own_descendants`.
+            # New processes have appeared, so go on quickly. While descriptors are short, a round finds only children.
+            self._pause_ms = 0.0
         self._seen = {*seen}
         self._pause_ms = min(KILL_PAUSE_UPPER_MS, max(KILL_PAUSE_LOWER_MS, 2 * self._pause_ms))
         self.due_ms = now_ms + self._pause_ms
         if self._stuck_at is None:
             self._stuck_at = now_ms + STUCK_AFTER_MS
         elif now_ms >= self._stuck_at:
-            self._stuck_at = float("inf")
+            self._stuck_at = float("inf")  # They are reported only once.
             family.forget_groups()  # Zombies that init does not collect would keep a group alive for ever.
             return [abs(pid) for pid in seen]
         return []

@@ -40,7 +40,7 @@ def descendants(root: int) -> list[int]:
         found += by_parent[pid]
         if hides:
             found += {*listed_children(pid)} - {*found}
-    return found[1:]
+    return found[1:]  # Without the root.
 
 
 def children(parent: int) -> list[int]:
@@ -72,6 +72,7 @@ def listed_children(pid: int, threads_max: int | None = None) -> list[int]:
 def _parent(pid: int) -> int:
     """Return the parent of `pid`, or init if the process has ended or is hidden."""
     try:
+        # The parent's id comes second, after the state.
         return int(stat_fields(pid)[1])
     except UNREADABLE:
         return _CHILD_OF_INIT
@@ -101,6 +102,7 @@ def holds_lock(pid: int, inode: int) -> bool | None:
             locks = [line.split() for line in file]
     except UNREADABLE:
         return None
+    # Compare the kind of the lock, its process, and the inode after the device's numbers.
     return any((each[1], each[4], each[5].rpartition(":")[2]) == ("FLOCK", str(pid), str(inode)) for each in locks)
 
 

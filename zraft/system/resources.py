@@ -33,6 +33,7 @@ def _raise_file_limit() -> int:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
         return _OPEN_FILES_MAX
+    # Try the high limit first, and then the one that old versions of macOS accept.
     for most in (_OPEN_FILES_MAX, _OPEN_MAX):
         wanted = most if hard == resource.RLIM_INFINITY else min(hard, most)
         if soft < wanted:
@@ -95,6 +96,7 @@ def cgroup_memory_limits(root: Path) -> Iterator[int]:
     """Yield the limits of this process's cgroup and of those above it, of version 2 or 1 (cgroups(7))."""
     for line in _text_of(root / "proc/self/cgroup").splitlines():
         _, controllers, path = line.split(":", 2)
+        # The line of version 2 names no controllers. Of the lines of version 1, only that for memory matters.
         if controllers and "memory" not in controllers.split(","):
             continue
         mount = root / "sys/fs/cgroup" / ("memory" if controllers else "")

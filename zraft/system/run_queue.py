@@ -14,7 +14,9 @@ class RunQueue:
 
     def waited_ms(self) -> float:
         """Return the total wait so far; always 0 on a system without these statistics."""
-        return 0.0 if self._descriptor is None else int(os.pread(self._descriptor, 128, 0).split()[1]) / 1e6
+        if self._descriptor is None:
+            return 0.0
+        return int(os.pread(self._descriptor, 128, 0).split()[1]) / 1e6  # The second field, in nanoseconds.
 
     def close(self) -> None:
         """Close the file of the statistics."""

@@ -31,7 +31,7 @@ class SignalQueue:
         signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
         self._timed_wait = getattr(signal, "sigtimedwait", None)
         self.knows_origins = self._timed_wait is not None
-        if not self.knows_origins:
+        if not self.knows_origins:  # Without sigtimedwait, Python writes the number of each signal to a pipe.
             self._arrived, writing = pipe()
             signal.set_wakeup_fd(writing, warn_on_full_buffer=False)
             for number in numbers:
@@ -42,7 +42,9 @@ class SignalQueue:
         within_s = min(within_s, _DAY_S)
         if self._timed_wait is not None:
             found = self._timed_wait(self._numbers, within_s)
-            return None if found is None else Received(found.si_signo, found.si_code == _SI_KERNEL, found.si_pid)
+            if found is None:
+                return None
+            return Received(found.si_signo, found.si_code == _SI_KERNEL, found.si_pid)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, self._numbers)
         try:
             return Received(os.read(self._arrived, 1)[0]) if is_readable(self._arrived, within_s) else None

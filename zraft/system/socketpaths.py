@@ -39,6 +39,7 @@ def _short_directory(name: str, env: Mapping[str, str]) -> Path:
     former = [Path(parent, name) for variable in ("XDG_RUNTIME_DIR", "TMPDIR") if (parent := env.get(variable))]
     if os.path.lexists(usual):
         return usual
+    # Use a former place only if it still has sockets in it.
     return next((each for each in former if each.is_absolute() and each.is_dir() and any(each.iterdir())), usual)
 
 
@@ -63,6 +64,7 @@ def _check_owner(directory: Path, configured: Path) -> None:
 
 
 def _owner_of(directory: Path) -> int:
+    """Return the owner of a directory, or of its nearest ancestor that exists."""
     return next(each for each in (directory, *directory.parents) if each.exists()).stat().st_uid
 
 

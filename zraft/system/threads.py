@@ -31,7 +31,7 @@ def current_frames() -> dict[int, FrameType]:
         return sys._current_frames()
     steps: tuple[Callable[[], Any], ...] = gc.disable, sys._current_frames, gc.enable
     try:
-        return dict([*map(operator.call, steps)][1])
+        return dict([*map(operator.call, steps)][1])  # The result of the middle step.
     except BaseException:  # An audit hook may forbid the call.
         gc.enable()
         raise
@@ -46,8 +46,8 @@ def calls_in(frame: FrameType | None) -> Calls:
 def lives_in_threads() -> bool:
     """Return whether a thread outside the pools of `concurrent.futures` keeps the program alive."""
     workers = getattr(sys.modules.get(_THREAD_POOL), "_threads_queues", ())
-    own = (each for each in program_threads() if each not in workers and type(each).__module__ != _PROCESS_POOL)
-    return any(not each.daemon and each is not threading.main_thread() for each in own)
+    others = (each for each in program_threads() if each not in workers and type(each).__module__ != _PROCESS_POOL)
+    return any(not each.daemon and each is not threading.main_thread() for each in others)
 
 
 def is_from_signal_handler(error: BaseException) -> bool:
@@ -69,6 +69,7 @@ def _has_signal_handler(frames: list[FrameType]) -> bool:
     for caller, called in pairwise(frames):
         names, varargs_name, _, values = inspect.getargvalues(called)
         varargs = values.get(varargs_name or "")
+        # Python calls a handler with the interrupted frame, so look for the caller among all arguments, also in *args.
         if called.f_code in handlers or any(
             each is caller for each in (*map(values.get, names), *(varargs if isinstance(varargs, tuple) else ()))
         ):

@@ -31,6 +31,7 @@ class BootTimer:
             return
         # Zero would mean "never", so the earliest time is one nanosecond after boot.
         at_ns = 0 if at_ms is None else max(1, int(at_ms * 1e6))
+        # A struct itimerspec: no interval, and then the time in seconds and nanoseconds.
         setting = struct.pack("@llll", 0, 0, *divmod(at_ns, 1_000_000_000))
         self._at_ms = at_ms
         self._is_armed = libc.call("timerfd_settime", self._fd, _TFD_TIMER_ABSTIME, setting, None) == 0

@@ -24,12 +24,14 @@ def host_loss(settings: HookSettings, election_ms: int) -> HostLoss | None:
         "grace": "hooks.grace_ms",
         "kill margin": "hooks.kill_margin_ms",
     }
+    # Add up what each setting contributes. The allowance for clock drift is what the wait adds to the handover time.
     ms_by_setting = Counter(
         {_ELECTION: election_ms, "hooks.clock_drift_max": waits_ms(settings) - settings.handover_ms}
     )
     for part in parts(settings):
         ms_by_setting[setting_by_part.get(part.what, f"hooks.{part.what}.timeout_ms")] += part.ms
-    return HostLoss(ms_by_setting.total(), ms_by_setting.most_common(1)[0][0], power_off_ms(settings, election_ms))
+    largest_setting, _ = ms_by_setting.most_common(1)[0]
+    return HostLoss(ms_by_setting.total(), largest_setting, power_off_ms(settings, election_ms))
 
 
 def power_off_ms(settings: HookSettings, election_ms: int) -> int | None:

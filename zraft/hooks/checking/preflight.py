@@ -122,14 +122,15 @@ class _Start(NamedTuple):
             return error
         if inner := wrapped_command(name, arguments):
             return self.command_error(inner, by_shell=True)
-        if name in ("sh", SHELL[0]) and arguments[1:] and arguments[0] == SHELL[1]:
+        if name in ("sh", SHELL[0]) and arguments[1:] and arguments[0] == SHELL[1]:  # The command is: sh -c LINE
             return self._line_error(arguments[1] or "")
         return self._operand_error(name, script_operand(arguments)) if is_interpreter(name) else ""
 
     def _line_error(self, line: str) -> str:
         """Follow a line through its changes of directory, up to its first program. That may create the later ones."""
         start = self._replace(depth=self.depth + 1)
-        for command in chain_of(line) if self.depth < _INNER_LINES_MAX else ():
+        commands = chain_of(line) if self.depth < _INNER_LINES_MAX else ()
+        for command in commands:
             if any(each.startswith("PATH=") for each in command.assignments):
                 break
             match command.words:
@@ -153,14 +154,16 @@ class _Start(NamedTuple):
         if own is not None and os.path.basename(own) == name and _is_gone(own):
             return f"the job was given with {own}, which is gone; bring it back, or give the job again"
         errors = [self._file_error(each, by_shell=True) for each in files]
-        # A search goes on after a file that cannot be started.
-        return errors[0] if all(errors) else self._interpreter_error(files[errors.index("")])
+        if all(errors):
+            return errors[0]
+        # A search goes on after a file that cannot be started, so the first file without an error is the one that runs.
+        return self._interpreter_error(files[errors.index("")])
 
     def _interpreter_error(self, file: str) -> str:
         """Check that the PATH has the interpreter that a file names with ``#!/usr/bin/env``."""
         try:
             name = _searched_interpreter(file)
-        except OSError:  # A binary program need not be readable. Otherwise as in `_file_error`.
+        except OSError:  # A binary program need not be readable, and any other error may pass.
             return ""
         if not name or programs_named(name, self.path, self.cwd):
             return ""
@@ -178,7 +181,7 @@ class _Start(NamedTuple):
     def _operand_error(self, interpreter: str, operand: str) -> str:
         """Check the file that an interpreter runs, such as ``job.py`` in ``python job.py``."""
         name = os.path.basename(interpreter)
-        # Node tries several suffixes, and a shell may search the PATH.
+        # Node.js tries several suffixes, and a shell may search the PATH.
         may_look_elsewhere = (name == "node" and not os.path.splitext(operand)[1]) or (
             name.endswith("sh") and "/" not in operand
         )
@@ -186,7 +189,9 @@ class _Start(NamedTuple):
         if not operand or not _is_gone(file):
             return ""
         is_on_path = any(not _is_gone(os.path.join(self.cwd, each, operand)) for each in self.path.split(os.pathsep))
-        return "" if may_look_elsewhere and (name == "node" or is_on_path) else f"there is no file {file} for {name}"
+        if may_look_elsewhere and (name == "node" or is_on_path):
+            return ""
+        return f"there is no file {file} for {name}"
 
     def _user_error(self, path: str) -> str:
         """Check that the job's user can reach a path. A step with an access control list counts as accessible."""
@@ -194,6 +199,6 @@ class _Start(NamedTuple):
             return ""
         try:
             closed = [step for step in self.account.obstacles(path) if not has_acl(step)]
-        except OSError:  # As in `_file_error`.
+        except OSError:  # The path has changed just now, or its disk fails. Neither is certain to last.
             return ""
         return f"{closed[0]} is not accessible to the user {self.account.name}" if closed else ""

@@ -24,8 +24,12 @@ class DaemonLoop:
 
     def exited(self, lasted_ms: float, *, has_left_processes: bool) -> None:
         """Record that a run has exited with 0, and is to start again."""
-        self._runs = self._runs + 1 if has_left_processes else 0
-        self._longest_ms = max(self._longest_ms, lasted_ms) if has_left_processes else 0
+        if has_left_processes:
+            self._runs += 1
+            self._longest_ms = max(self._longest_ms, lasted_ms)
+        else:
+            self._runs = 0
+            self._longest_ms = 0
 
     def goes_on(self, running_ms: float) -> bool:
         """Return whether there is such a loop, given that the current run has lasted `running_ms`.

@@ -45,7 +45,9 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
 
         `new` is the debt that a run would create under the current configuration.
         """
-        return self.job not in (0, new.job) and not (self.cleaner and self.cleanup == new.cleanup)
+        has_other_job = self.job not in (0, new.job)  # 0 is no checksum, so it shows no change.
+        has_same_cleanup = self.cleaner and self.cleanup == new.cleanup
+        return has_other_job and not has_same_cleanup
 
     def inherited_by(self, new: "Debt") -> "Debt":
         """Return this debt with the checksums of `new`, which stands for the current configuration.
@@ -80,7 +82,7 @@ class Debts:
 
     def observe(self, event: HookEvent) -> None:
         """Handle a `hook` event, whether it is new or recorded."""
-        if event.owed is not None:
+        if event.owed is not None:  # The event has the whole list, as `for_record` has stored it.
             self.owed = convert(event.owed, list[Debt])
         elif event.event == "leader":
             has_ended = event.state in (HookState.ENDED, HookState.KILLED)
@@ -103,7 +105,9 @@ class Debts:
         """Return an event with the current debts in ``owed``, if it must record them. Call `observe` first."""
         is_of_run = event.event == "leader" and event.state in (HookState.STARTED, HookState.ENDED)
         is_of_cleanup = event.event in CLEANERS and event.is_over
-        if not (is_of_run or is_of_cleanup) or not any(each.job for each in (*self._recorded, *self.owed)):
+        if not (is_of_run or is_of_cleanup):
+            return event
+        if not any(each.job for each in (*self._recorded, *self.owed)):  # No run needs a cleanup, or has needed one.
             return event
         self._recorded = [*self.owed]
         return replace(event, owed=msgspec.to_builtins(self.owed))
@@ -114,7 +118,8 @@ class Debts:
         if self._ignores_failures:
             of_other_releases = [each for each in of_other_releases if not each.has_failed]
         is_lasting = self.new.is_lasting or any(each.is_lasting for each in self.owed)
-        self.owed = [*of_other_releases, replace(self.new, is_lasting=is_lasting, links=links)][-DEBTS_MAX:]
+        debt = replace(self.new, is_lasting=is_lasting, links=links)
+        self.owed = [*of_other_releases, debt][-DEBTS_MAX:]
         self._cleanup_links = ""
 
     def _cleanup_ended(self, event: str, *, has_succeeded: bool) -> None:

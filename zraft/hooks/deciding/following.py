@@ -27,7 +27,7 @@ class Following:
 
     def observe(self, term: Term, failure: str, *, has_served: bool) -> None:
         """Record whether the job has come up on the leader of `term`, which is another node."""
-        if term != self._term:
+        if term != self._term:  # Remember whether this node has missed the previous leader.
             self._has_missed = bool(self.blame(failure))
             self._doubtful_recoveries = 0
         self._term = term
@@ -47,9 +47,13 @@ class Following:
         A database that has restarted may have forgotten its primary. But the hook itself may have restarted the
         database. If that is possible, the hook is repeated only once, so that it cannot trigger itself for ever.
         """
-        if kind >= Recovery.SOON_AFTER_SCRIPT:
-            self._doubtful_recoveries = 0 if kind is Recovery.BY_ITSELF else self._doubtful_recoveries + 1
-        return kind >= Recovery.SOON_AFTER_SCRIPT and self._doubtful_recoveries <= 1
+        if kind < Recovery.SOON_AFTER_SCRIPT:  # The check had not both passed and failed since the last hook.
+            return False
+        if kind is Recovery.BY_ITSELF:
+            self._doubtful_recoveries = 0
+        else:
+            self._doubtful_recoveries += 1
+        return self._doubtful_recoveries <= 1
 
     @property
     def warning(self) -> str:

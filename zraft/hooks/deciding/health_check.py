@@ -128,7 +128,7 @@ class CheckResult(NamedTuple):
     is_unproven: bool = False
     """Whether the job is in effect, and no run has passed since its start."""
     confirmed_run: float = inf
-    """The `CheckContext.role_run` of the newest run of the check; -1 if that has failed."""
+    """The number of the role hook's run after which the check has last passed; -1 if the check has failed since."""
     recoveries: int = 0
     """How often a run has passed after a failed run, or has made the node fit."""
     recovery: Recovery = Recovery.BY_ITSELF
@@ -136,6 +136,7 @@ class CheckResult(NamedTuple):
     output: str = ""
     """The last line that the failing check has printed. It may hold secrets."""
     is_only_one: bool = False
+    """Whether the check passes on one host at a time."""
     link_failure: str = ""
     """Why the host cannot hold its floating IPs. The node finds that out itself, beside the user's check."""
     lacks_address: bool = False
@@ -145,11 +146,11 @@ class CheckResult(NamedTuple):
     is_failure_old: bool = False
     """Whether the check failed before the job started, and has not failed `fall` times since."""
     passed_after_loss: int = 0
-    """The `CheckContext.lost_run` of the newest run that has passed."""
+    """A run number: the `CheckContext.lost_run` with which the newest passed run of the check had started."""
     round_ms: int = 0
     """The check's interval plus its timeout; 0 without a check."""
     passed_after_start: float = inf
-    """The `CheckContext.job_starts` of the newest run that has passed."""
+    """A count: the `CheckContext.job_starts` with which the newest passed run of the check had started."""
 
     @property
     def has_passed(self) -> bool:
@@ -205,6 +206,7 @@ class HealthCheck:
             self._log("INFO" if self._state.fit else "ERROR", log_line)
         before = self.result
         self.result = self._state.result
+        # Until the first result is there, come back soon to look for it.
         self.deadline = min(self._state.deadline, now_ms + FIRST_POLL_MS if self.result.is_unchecked else inf)
         return self.result != before
 
@@ -229,13 +231,22 @@ class HealthCheck:
 
 
 class CheckState:
-    """Decides when the next health check is due, and whether the node is fit to lead. No I/O."""
+    """Decides when the next health check is due, and whether the node is fit to lead. No I/O.
+
+    In each turn, the caller first passes the context to `observe`, then the guard's reports to `reported`, and then
+    asks `tick` for the next run. `result` has the outcome.
+
+    A run remembers the context in which it has started. If the job has been started or ended since, the result is
+    outdated, and does not count. In the *start period* of the job, failures do not count either.
+    """
 
     def __init__(self, settings: CheckSettings) -> None:
         self._settings = settings
         self.variables = settings.env
         self.fit = False
         """Whether the check passes. The first run decides alone; later it takes `rise` or `fall` runs in a row."""
+
+        # When runs are due.
         self._due_at = 0.0
         """When the next regular run is due."""
         self._probe_at = inf
@@ -244,11 +255,15 @@ class CheckState:
         """The current time between two probes. It doubles with each."""
         self._probing_until = 0.0
         """When the probes end."""
+
+        # The newest run.
         self._is_probe = False
         """Whether the newest run is a probe."""
         self._seq = 0
         """Number of the newest run."""
         self._running = False
+
+        # What decides the fitness, and what explains it.
         self._streak = 0
         """Number of runs in a row that contradict `fit`."""
         self._last_failure = ""
@@ -256,10 +271,13 @@ class CheckState:
         self._context = self._run_context = CheckContext()
         """The context now, and at the start of the newest run."""
         self._start_period_until = -inf
+        """When the start period of the job ends; ``-inf`` outside of one."""
         self._output = ""
         """The last line that the newest run has printed."""
         self._failed_output = ""
         """The same for the newest run that has failed."""
+
+        # What tells the kinds of `Recovery` apart.
         self._results: set[bool] = set()
         """The results of the runs since a hook last changed the context: True if any passed, False if any failed."""
         self._recovery = Recovery.BY_ITSELF
@@ -268,13 +286,18 @@ class CheckState:
         self._now_ms = 0.0
         self._passed_at = 0.0
         """When the newest run that passed has ended."""
+
+        # What the runs have shown about the hooks. `result` passes this on.
         self._confirmed_run = -1
-        """See `CheckResult`, also for the other fields that `result` copies."""
+        """The `CheckContext.role_run` of the last run that counted, if it has passed; else -1."""
         self._recoveries = 0
+        """How often a run has passed after a failed run, or has made the node fit."""
         self._proven_run = 0
         """The `CheckContext.leader_run` of the newest run that has passed."""
-        self._passed_after_loss = 0
-        self._passed_after_start = 0
+        self._lost_run_at_pass = 0
+        """The `CheckContext.lost_run` of that run."""
+        self._job_starts_at_pass = 0
+        """The `CheckContext.job_starts` of that run."""
         self._failures_left = 0
         """How many more failures show that the job has failed, if it has started on an unfit node."""
 
@@ -306,18 +329,23 @@ class CheckState:
             output="" if self.fit else self._failed_output,
             is_only_one=self._settings.is_only_one,
             is_failure_old=self._failures_left > 0,
-            passed_after_loss=self._passed_after_loss,
+            passed_after_loss=self._lost_run_at_pass,
             round_ms=self._settings.interval_ms + self._settings.timeout_ms,
-            passed_after_start=self._passed_after_start,
+            passed_after_start=self._job_starts_at_pass,
         )
 
     def observe(self, context: CheckContext, now_ms: float) -> None:
         """Follow the other hooks and the time. Call this before `reported` and `tick`."""
         if context.leader_run != self._context.leader_run:
             self._streak = 0  # The check may test something else in another role.
-            self._start_period_until = now_ms + self._start_period_ms(context) if context.leader_run else -inf
-            self._failures_left = self._settings.fall if context.leader_run and not self.fit else 0
-            self._probe_at = now_ms + PROBE_AFTER_MS if context.leader_run else inf
+            if context.leader_run:  # The job has started.
+                self._start_period_until = now_ms + self._start_period_ms(context)
+                self._failures_left = 0 if self.fit else self._settings.fall
+                self._probe_at = now_ms + PROBE_AFTER_MS
+            else:
+                self._start_period_until = -inf
+                self._failures_left = 0
+                self._probe_at = inf
             self._probe_wait_ms = PROBE_AFTER_MS
             self._probing_until = max(now_ms + PROBING_MS, self._start_period_until)
         if (context.leader_run, context.role_run) != (self._context.leader_run, self._context.role_run):
@@ -356,6 +384,7 @@ class CheckState:
         self._output = ""
         self._is_probe = not is_regular
         if settings.is_only_leader and not self._context.leader_run:
+            # Such a check does not run on a standby, and counts as passed there.
             self.reported(Ended(seq=self._seq, exit_code=0, duration_ms=0, reason=ExitReason.EXIT))
             return None
         env = base_environment(settings.base_env, inherits=settings.inherits_env) | dict(self.variables)
@@ -404,16 +433,21 @@ class CheckState:
             return ""
         if self._context.is_restarting or self._run_context.is_restarting:
             return ""
-        self._streak = 0 if has_passed is self.fit else self._streak + 1
+        if has_passed is self.fit:
+            self._streak = 0
+        else:
+            self._streak += 1
         changes_fitness = before.is_unchecked or self._streak >= self._streak_needed(before)
-        self._classify(good=has_passed)
-        self._recoveries += has_passed and (changes_fitness or self._confirmed_run < 0)
+        self._record_result(good=has_passed)
+        has_failed_before = self._confirmed_run < 0
+        if has_passed and (changes_fitness or has_failed_before):
+            self._recoveries += 1
         self._confirmed_run = self._run_context.role_run if has_passed else -1
         self._start_period_until = -inf
         if has_passed:
             self._proven_run = self._context.leader_run
-            self._passed_after_loss = self._run_context.lost_run
-            self._passed_after_start = self._run_context.job_starts
+            self._lost_run_at_pass = self._run_context.lost_run
+            self._job_starts_at_pass = self._run_context.job_starts
         else:
             self._failures_left -= 1
             self._last_failure = _failure_text(end)
@@ -427,31 +461,35 @@ class CheckState:
         self._failures_left = 0
         if has_passed:
             return "health check passed: this node is fit to lead"
-        output = self._output and f": {self._output}"
+        output = f": {self._output}" if self._output else ""
         public = f"health check failed: this node is not fit to lead: {self._last_failure}"
-        return Confidential(public + output, public)
+        return Confidential(public + output, public)  # A text with a second form, which lacks the possible secrets.
 
     def _streak_needed(self, before: CheckResult) -> int:
         """Return how many runs in a row change the node's fitness."""
         if not self.fit:
             return 1 if before.is_starting else self._settings.rise
         # After `job start`, the job waits for this node. So a single failure must pass it on to another one.
-        is_first_verdict = self._run_context.job_starts > self._passed_after_start
+        is_first_verdict = self._run_context.job_starts > self._job_starts_at_pass
         holds_job_back = self._settings.is_required and is_first_verdict and not self._context.leader_run
         return 1 if holds_job_back else self._settings.fall
 
-    def _classify(self, *, good: bool) -> None:
+    def _record_result(self, *, good: bool) -> None:
         """Record the result of a run, and the kind of the recovery if it is one."""
         if good and self._confirmed_run < 0:
             self._recovery = self._kind_of_recovery()
-        self._passed_at = self._now_ms if good else self._passed_at
+        if good:
+            self._passed_at = self._now_ms
         if self._run_context.role_run == self._context.role_run:
             self._results.add(good)
 
     def _kind_of_recovery(self) -> Recovery:
-        if False not in self._results:
+        """Return what may explain that the check passes again, judging by its results since the last hook."""
+        has_failed_since_hook = False in self._results
+        has_passed_since_hook = True in self._results
+        if not has_failed_since_hook:
             return Recovery.OTHER_QUESTION
-        if True not in self._results and (self._context.role_run or self._context.leader_run):
+        if not has_passed_since_hook and (self._context.role_run or self._context.leader_run):
             return Recovery.AFTER_SCRIPT
         return Recovery.SOON_AFTER_SCRIPT if self._passed_at < self._aftereffect_until else Recovery.BY_ITSELF
 

@@ -50,6 +50,7 @@ class LastCleanup:
             self._cleanup_ended(event, end)
 
     def _cleanup_ended(self, event: HookEvent, end: ScriptExit) -> None:
+        """Update `result` and the warning. A timeout of an earlier try stays in the result of its retries."""
         has_succeeded = end.result is Result.SUCCEEDED
         is_timeout = end.reason == ExitReason.TIMEOUT
         had_timed_out = not self._is_first_try and self.result is not None and self.result.has_timed_out

@@ -51,6 +51,13 @@ class _CommandEnd(NamedTuple):
 class LastRun:
     """Tracks the newest run of the leader hook, which is `program`, and the last output of each hook.
 
+    The work has three steps:
+
+    1. `reported` records what has happened to the user's command. `_run.state` is ``runs`` at first, and then ``done``
+       after an exit with 0, ``ended`` if zraft has ended the command, or ``failed``.
+    2. `judge` combines that with the health check and the time, and stores the readiness in `course`.
+    3. `view` puts both together for the status.
+
     An automatic restart continues a run: the new process has the `course` and the readiness of the old one.
     """
 
@@ -63,6 +70,7 @@ class LastRun:
     warning = ""
     """For ``zraft status``, if a hook without a mode has exited although it looks like a service."""
     _run: ScriptRun | None = None
+    """The state of the newest run, and how it has ended; None before the first run."""
     _changed_at = 0.0
     """When the run last changed its state."""
     _lasts_from = 0.0
@@ -80,9 +88,11 @@ class LastRun:
     _exit_ms: int | None = None
     """When the service itself has exited with 0, counted from its start, if that was reported before the run's end."""
     _has_left_processes = False
+    """Whether the service had other processes when it exited with 0."""
     _idle_since = inf
-    """Since when the service waits for its automatic restart."""
+    """Since when the service waits for its automatic restart; infinite if it does not."""
     _advice = ""
+    """What the user can do about the failure of the run."""
     _run_with_channel: int | None = None
     """The newest run whose address holder reports through its own pipe, and not in lines of output.
 
@@ -98,10 +108,11 @@ class LastRun:
         self._lines: dict[int, str] = {}
         """The last non-empty line of output, by run number."""
 
-    def reported(self, event: str, term: Term, report: RunReport, now_ms: float, *, is_held: bool) -> str:
+    def reported(self, event: str, term: Term, report: RunReport, now_ms: float, *, is_current: bool) -> str:
         """Handle a report; return the last line of output if the run has ended without success.
 
-        `is_held` says that the node has not given that run up.
+        The report may be about any hook. `is_current` says that it is about the run of the job for which the node has
+        the script lease, and which the node has not begun to end.
         """
         seq = report.seq
         line = self._own_output(report) if isinstance(report, Output) else ""
@@ -109,16 +120,17 @@ class LastRun:
             self._lines[seq] = line.strip()[:OUTPUT_MAX]
         if event == "leader" and not isinstance(report, Skipped):
             if seq != self.course.seq:
-                self._begin(seq, term, now_ms, is_held=is_held)
+                self._begin(seq, term, now_ms, is_current=is_current)
                 self.pid = report.pid if isinstance(report, Started) else None
             if line.strip():
                 self.last_lines = (*self.last_lines, line[:OUTPUT_MAX])[-LAST_LINES:]
-            self._leader_reported(report, now_ms, is_held=is_held)
+            self._leader_reported(report, now_ms, is_current=is_current)
         last_line = self._lines.pop(seq, "") if isinstance(report, Ended | Failed | Skipped) else ""
         return "" if isinstance(report, Ended) and report.exit.has_code_0 else last_line
 
     def _own_output(self, output: Output) -> str:
         """Return a line without what the holder of floating IPs has appended to it."""
+        # The address holder shares stdout with the command, and begins its own text with PREFIX.
         is_shared = self._program.addresses and output.stream == "stdout"
         return output.line.partition(PREFIX)[0] if is_shared else output.line
 
@@ -130,7 +142,7 @@ class LastRun:
         """Return whether the run of this number is an automatic restart."""
         return seq == self._continuing_seq
 
-    def _begin(self, seq: int, term: Term, now_ms: float, *, is_held: bool) -> None:
+    def _begin(self, seq: int, term: Term, now_ms: float, *, is_current: bool) -> None:
         """Start to track a new run. An automatic restart keeps the judgement of the run before it."""
         if self.is_continued_by(seq):
             self.course = self.course._replace(seq=seq)
@@ -144,7 +156,7 @@ class LastRun:
             self.started_at = self._lasts_from = now_ms
         self._run = ScriptRun("runs", term, 0)
         self._changed_at = now_ms
-        self._is_in_effect = is_held
+        self._is_in_effect = is_current
         self.last_lines = ()
         self.warning = ""
         self._advice = ""
@@ -159,18 +171,21 @@ class LastRun:
             return 0
         return duration_ms if self._exit_ms is None else self._exit_ms
 
-    def of_holder(self, report: RunReport) -> HolderReport | None:
+    def address_holder_report(self, report: RunReport) -> HolderReport | None:
         """Return what the holder of floating IPs says in a report about a `leader` run, if anything."""
         if not (self._program.addresses and isinstance(report, Output)):
             return None
         if report.holder is not None:
             self._run_with_channel = report.seq
-        return report.holder if report.seq == self._run_with_channel else from_sentence(report.line)
+        if report.seq == self._run_with_channel:
+            return report.holder
+        return from_sentence(report.line)  # An address holder without that pipe prints its reports.
 
-    def _leader_reported(self, report: RunReport, now_ms: float, *, is_held: bool) -> None:
+    def _leader_reported(self, report: RunReport, now_ms: float, *, is_current: bool) -> None:
         """Handle a report about the leader hook, if it tells of the start or the end of the user's command."""
         may_exit = not self._program.is_service
-        match self.of_holder(report) or report:
+        # What the address holder says about the command takes the place of the guard's report.
+        match self.address_holder_report(report) or report:
             case CommandStarted(pid=pid):
                 self.pid = pid
                 return
@@ -185,25 +200,29 @@ class LastRun:
                 end = _CommandEnd(ended.exit, ended.duration_ms, is_over=True)
             case _:
                 return
-        self._command_ended(end, now_ms, is_held=is_held, may_exit=may_exit)
+        self._command_ended(end, now_ms, is_current=is_current, may_exit=may_exit)
 
-    def _command_ended(self, end: _CommandEnd, now_ms: float, *, is_held: bool, may_exit: bool) -> None:
+    def _command_ended(self, end: _CommandEnd, now_ms: float, *, is_current: bool, may_exit: bool) -> None:
         """Judge the end of the user's command. `may_exit` says that an exit with 0 means that its work is done."""
         self.pid = None
-        is_own_exit = is_held and end.exit.result is not Result.STOPPED
-        is_clean = end.exit.result is Result.SUCCEEDED
+        # The command has ended by itself, and not because the node has given it up.
+        is_own_exit = is_current and end.exit.result is not Result.STOPPED
+        has_succeeded = end.exit.result is Result.SUCCEEDED
         self.is_daemon = False
-        if is_own_exit and is_clean and self._program.mode is Mode.SERVICE:
+        if is_own_exit and has_succeeded and self._program.mode is Mode.SERVICE:
             self._service_exited(end, now_ms)
             return
-        if is_own_exit and not (is_clean and (may_exit or not end.is_over)):
+        # A hook that must keep running may still exit with 0, as long as its processes go on.
+        is_acceptable = has_succeeded and (may_exit or not end.is_over)
+        if is_own_exit and not is_acceptable:
             self._set("failed", end.exit, now_ms)
             self.course = self.course._replace(is_excused=end.exit.asks_again)
             self._advice = _MORE_TIME if end.exit.reason == ExitReason.TIMEOUT else ""
             return
         if end.is_over:
             self._set("done" if end.exit.has_code_0 else "ended", end.exit, now_ms)
-            self._is_in_effect &= is_own_exit
+            if not is_own_exit:
+                self._is_in_effect = False
         if is_own_exit and may_exit:
             self.course = self.course._replace(has_succeeded=True)
             self.warning = _mode_warning(self._program, now_ms - self.started_at) if end.is_over else ""
@@ -218,7 +237,7 @@ class LastRun:
             self.is_daemon = True
         elif self._policy.outcome(end.exit, lasted_ms) is Outcome.RESTART:
             self._set("done", end.exit, now_ms)
-            if self._idle_since == inf:
+            if self._idle_since == inf:  # Count the exit once, although this method sees it twice.
                 self._idle_since = now_ms
                 self._daemon_loop.exited(lasted_ms, has_left_processes=self._has_left_processes)
         else:
@@ -239,15 +258,17 @@ class LastRun:
         """Bring `course` up to date. `lease_term` is the term whose hook the node has not given up."""
         run = self._run
         before = self.course
-        if run is None or before.readiness is None:
+        if run is None or before.readiness is None:  # There was no run, or it is over and its judgement is final.
             return
         has_failed = run.state == "failed"
         is_over = not self._is_in_effect or run.term != lease_term
-        self.warning = "" if is_over else self.warning
+        if is_over:
+            self.warning = ""
         self._lasts_from = inf if check.lacks_address else min(self._lasts_from, now_ms)
         check_failure = f"its health check fails: {check.failure}" if check.fails_run and not is_over else ""
         readiness, why = readiness_of(
             Evidence(
+                # After an automatic restart, the earlier runs count, so that a ready job stays ready.
                 lasted_ms=self.continued_ms or now_ms - self._lasts_from,
                 awaits_restart=now_ms >= self._idle_since + RESTART_WITHIN_MS,
                 is_oneshot=self._program.mode is Mode.ONESHOT,
@@ -258,17 +279,20 @@ class LastRun:
             )
         )
         if before.readiness is Readiness.FAILED and (is_over or readiness is Readiness.FAILED):
-            return
-        state = None if is_over and not has_failed else readiness
+            return  # Keep the first reason for the failure, and its time.
+        new_readiness = None if is_over and not has_failed else readiness
         lasted_ms = int(now_ms - self.started_at)
-        if state is Readiness.READY and check.has_passed:
-            self._daemon_loop.check_passed()
-        self._ready_term = run.term if state is Readiness.READY else self._ready_term
+        if new_readiness is Readiness.READY:
+            if check.has_passed:
+                self._daemon_loop.check_passed()
+            self._ready_term = run.term
+        is_or_was_ready = Readiness.READY in (new_readiness, before.readiness)
         self.course = before._replace(
-            readiness=state,
-            why=why if state else "",
+            readiness=new_readiness,
+            why=why if new_readiness else "",
             lasted_ms=lasted_ms,
-            ready_until_ms=lasted_ms if Readiness.READY in (state, before.readiness) else before.ready_until_ms,
+            ready_until_ms=lasted_ms if is_or_was_ready else before.ready_until_ms,
+            # An excused failure counts toward no crash loop. A check that passes on one host only may have moved on.
             is_excused=before.is_excused if has_failed else check.is_only_one,
         )
 

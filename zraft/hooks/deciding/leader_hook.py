@@ -1,4 +1,9 @@
-"""Follows the runs of the leader hook, and tells the lifecycle what the end of one asks for. No I/O."""
+"""Follows the runs of the leader hook, and tells the lifecycle what the end of one asks for. No I/O.
+
+Runs are named by their numbers, and 0 stands for none. A run is *current* while the node has the script lease for it,
+and has not begun to end it. A *daemon* is a process that the hook leaves behind on purpose; a run whose daemon is gone
+is *lost*. With floating IPs, the user's command runs as a child of the *address holder*, ``zraft-floating-ip``.
+"""
 
 from math import inf
 
@@ -16,19 +21,26 @@ from zraft.wire.script_exit import Result
 class LeaderHook:
     """What the newest run of the leader hook has done, and which processes hooks have left."""
 
-    passed_after_loss = 0
-    """The newest run that has lost its daemon, and after whose loss the health check has passed all the same."""
+    lost_run_with_passed_check = 0
+    """The number of the newest lost run after whose loss the health check has passed all the same.
+
+    `ConditionTracker` sets it from each new result of the check.
+    """
 
     def __init__(self, settings: HookSettings, life: Lifecycle) -> None:
         self._settings = settings
         self._life = life
         self.last = LastRun(settings.programs.get("leader") or Program(("",)), settings.restart_policy)
+        """The newest run. Its `course` has the run's number, and says whether the run is ready."""
         self.leftovers = Leftovers()
+        """The processes that have outlived their hook, and the number of the newest lost run."""
 
     @property
     def has_lost_processes(self) -> bool:
         """Whether the daemon of the newest run is gone, and no health check has passed since."""
-        return self.last.course.seq == self.leftovers.lost_run != self.passed_after_loss
+        lost_run = self.leftovers.lost_run
+        is_newest_run_lost = self.last.course.seq == lost_run
+        return is_newest_run_lost and lost_run != self.lost_run_with_passed_check
 
     @property
     def is_start_script(self) -> bool:
@@ -39,18 +51,18 @@ class LeaderHook:
         has_left_processes = self.leftovers.has_processes or had_lasting_daemon
         return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
 
-    def reported(self, run: OrderedRun, report: RunReport, now_ms: float, *, is_held: bool) -> str:
+    def reported(self, run: OrderedRun, report: RunReport, now_ms: float, *, is_current: bool) -> str:
         """Handle a report about any hook; return its last line of output if it has ended without success.
 
-        `is_held` says that the report is about the leader hook's current run, which the node has not given up.
+        `is_current` says that the report is about the leader hook's current run, which the node has not given up.
         """
-        output = self.last.reported(run.event, run.term, report, now_ms, is_held=is_held)
+        output = self.last.reported(run.event, run.term, report, now_ms, is_current=is_current)
         program = self._settings.programs[run.event]
         if isinstance(report, Exited) and program.mode is Mode.SERVICE and not self.last.is_daemon:
             return output  # The keeper is ending the processes that the service has left.
         # With floating IPs, zraft-floating-ip wraps the command, and only that wrapper sees the command's processes.
-        holder_report = self.last.of_holder(report) if run.event == "leader" else None
-        if is_held:
+        holder_report = self.last.address_holder_report(report) if run.event == "leader" else None
+        if is_current:
             is_past_timeout = now_ms >= self.last.started_at + (program.timeout_ms or inf)
             self.leftovers.look_for_loss(report.seq, holder_report or report, is_past_timeout=is_past_timeout)
         self.leftovers.reported(run.event, program, holder_report or report)
@@ -58,10 +70,11 @@ class LeaderHook:
 
     def ended(self, report: Ended | Failed, now_ms: float) -> bool:
         """Handle the end of the run that has the lease; return whether the job is down because it has failed."""
+        # `continued_ms` is the duration of the earlier runs that this one has continued by automatic restarts.
         lasted_ms = self.last.continued_ms + report.duration_ms
-        if self._life.is_finishing:
+        if self._life.is_finishing:  # In a planned stop, no exit is a failure, and the job may start again.
             outcome = Outcome.RESTART
-        elif report.exit.result is Result.STOPPED:
+        elif report.exit.result is Result.STOPPED:  # zraft has ended the run on purpose.
             return False
         else:
             outcome = self._outcome(report)
@@ -72,9 +85,12 @@ class LeaderHook:
         """Return what the restart policy makes of the end of the hook."""
         program = self._settings.programs["leader"]
         policy = self._settings.restart_policy
-        if program.is_service and program.mode is not Mode.SERVICE:
-            # zraft-floating-ip keeps the addresses after such a command has exited, so its own exit is a failure.
-            # If it ignores failures of the command, it exits only when it has lost the addresses.
+        # Apart from the mode `service`, only an address holder makes a hook count as a service.
+        is_service_by_addresses = program.is_service and program.mode is not Mode.SERVICE
+        if is_service_by_addresses:
+            # The address holder keeps the addresses after such a command has exited, so its own exit is a failure.
+            # If it ignores failures of the command, it exits only when it has lost the addresses. Then another node
+            # must take over.
             on_failure = OnFailure.STEP_DOWN if program.may_fail_behind_addresses else policy.on_failure
             policy = policy._replace(mode=Mode.SERVICE, on_failure=on_failure)
         return policy.outcome(report.exit, self.last.own_exit_after_ms(report.exit, report.duration_ms))

@@ -56,6 +56,7 @@ class Leftovers:
             self.has_outlived_timeout = True
 
     def _lose(self, seq: int) -> None:
+        """Make this run the `lost_run`, and forget the details of an earlier one."""
         if seq != self.lost_run:
             self.lost_run = seq
             self.has_outlived_timeout = False

@@ -77,7 +77,7 @@ class NodeRole(NamedTuple):
     is_leader_unproven: bool = False
     """The leader says that its job has not come up in this term."""
     may_restart: bool = True
-    """See `Observed.may_restart`."""
+    """Whether an automatic restart of the job is permitted; it is not on a node that is drained or hands over."""
 
 
 class Observed(NamedTuple):
@@ -137,6 +137,7 @@ class Lifecycle:
         self.failure = ""
         """How the hook failed last, such as ``exit code 1``."""
         self._wants_transfer = False
+        """Whether the hook has failed so that another node should lead, until `take_transfer_request` reads this."""
         self._backoff = Backoff(backoff_max_ms)
 
     @property
@@ -185,7 +186,7 @@ class Lifecycle:
         """Return whether this event leads to a new run of the hook, other than an automatic restart."""
         if self.state in IN_SERVICE:
             return False
-        trial = copy(self)
+        trial = copy(self)  # Try the event on a copy, so that this object does not change.
         while trial.advance(seen):
             if trial.state is State.SERVING:
                 return True
@@ -229,19 +230,24 @@ class Lifecycle:
                 return State.STANDBY
             case State.BACKOFF, Observed() if self.retry_at is None:
                 return State.STANDBY
+            # In a pause, the job starts again here even if another node leads by now.
             case State.RESTARTING, Observed(may_restart=True, is_stopping=False) as seen if (
                 seen.is_paused or seen.led_term == self.term
             ):
                 return State.SERVING
+            # During a pause, a change of role starts and ends no hook.
             case _, Observed(is_paused=True):
                 return self.state
+            # The node no longer leads the term of its lease.
             case state, Observed(led_term=term, is_stopping=is_stopping) if state in HOLDING and term != self.term:
                 if is_stopping:
                     return State.STOPPED
                 return State.STANDBY if self.retry_at is None else State.BACKOFF
+            # The node leads a new term, and has got its lease.
             case State.STANDBY, Observed(led_term=term, has_lease=True, may_start=True) if term > self.term:
                 self.term = term
                 return State.SERVING
+            # The backoff is over, and the node still leads.
             case State.RETRYING | State.FAILED, Observed(may_start=True) if self.retry_at is None:
                 return State.SERVING
         return self.state

@@ -46,7 +46,12 @@ class ContextChanges(TypedDict, total=False):
 
 
 class ConditionTracker:
-    """Follows the health check, and remembers the faults for which this node has given the job up."""
+    """Follows the health check, and remembers the faults for which this node has given the job up.
+
+    It connects the check and the hooks in both directions: `check_context` goes to the check, and `check_changed`
+    brings its result back. `state_changed` notes a fault when the node gives the job up. `condition` then gathers all
+    of this. A node on *probation* gets no failback until it has recovered from such a fault.
+    """
 
     check_context = CheckContext()
     """What the health check must know of the other hooks."""
@@ -88,8 +93,10 @@ class ConditionTracker:
         retries = self._role_hooks.retries
         is_holder = self._life.is_holder
         has_script = self._settings.has_script
+        # The events of all hooks that run, wait in the guard, or are still to be ordered.
         unfinished = {*self._role_hooks.notifications, *(run.event for run in self._runs.active.values())}
         awaits_leader = self._role_hooks.leader is None and "leader_changed" in self._settings.programs
+        # The check has not passed since the newest run of the follower hook or of `leader_changed`.
         is_unconfirmed = check.confirmed_run < self.check_context.role_run
         is_busy = not unfinished.isdisjoint(RETRIED_EVENTS)
         has_fault = bool(self.probation.cause or check.link_failure)
@@ -150,14 +157,18 @@ class ConditionTracker:
         """Follow the health check. When it recovers, repeat failed role hooks at once: their service may be up."""
         before = self.check
         self.check = check
-        self._leader_hook.passed_after_loss = check.passed_after_loss
-        passes_again = before.confirmed_run < 0 <= check.confirmed_run and not before.is_unchecked
+        self._leader_hook.lost_run_with_passed_check = check.passed_after_loss
+        # `confirmed_run` is negative while the newest run of the check is a failed one.
+        had_failed = before.confirmed_run < 0 and not before.is_unchecked
+        passes_again = had_failed and check.confirmed_run >= 0
         if self._life.is_holder:
             self._check_failed_term = self._life.term if check.failure else 0
             self._check_as_holder = check
         elif passes_again and check.is_required:
             self._role_hooks.follow_again(check.recovery)
-        if (before.link_failure and not check.link_failure) or (before.job_failure and not check.job_failure):
+        has_link_recovered = before.link_failure and not check.link_failure
+        passes_preflight_again = before.job_failure and not check.job_failure
+        if has_link_recovered or passes_preflight_again:
             self.probation.check_recovered(Recovery.BY_ITSELF)
             self._life.end_backoff()
         if check.recoveries != before.recoveries or (before.failure and not check.failure):
@@ -184,13 +195,15 @@ class ConditionTracker:
             if before in HOLDING and not self.is_unproven(self._life.term):
                 self._served_term = self._life.term
             self.probation.serves()
-        elif before in HOLDING:
+        elif before in HOLDING:  # The node had the script lease, and its job is not serving now.
             if before in (State.RETRYING, State.FAILED):
                 fault = "script"
             else:
                 fault = "check" if self.check.failure else ""
             self._failed_term = self._life.term if fault else 0
-            run = self._leader_hook.last.course if self._leader_hook.last.course.term == self._life.term else Course()
+            run = self._leader_hook.last.course
+            if run.term != self._life.term:
+                run = Course()  # No run has started in this term.
             self.probation.served(run.ready_until_ms or 0, fault)
             if run.readiness is Readiness.FAILED and fault == "check" and self.check.is_unproven:
                 self.tell_check(too_short_ms=now_ms - self.check_context.leader_run_at)

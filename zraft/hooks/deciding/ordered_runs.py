@@ -26,7 +26,10 @@ class OrderedRun(NamedTuple):
 
 
 class OrderedRuns:
-    """The runs that the guard may still report on."""
+    """The runs that the guard may still report on.
+
+    The three dictionaries are by run number. `automatic_cleanup` and `failed_cleanup` have one item at most.
+    """
 
     def __init__(self) -> None:
         self.next_seq = 1
@@ -70,6 +73,7 @@ class OrderedRuns:
         """Return the cleanup that the guard starts by itself if this node dies or loses its quorum as leader."""
         order = self.order(settings, "follower", context, owed_links, self.leader_run)
         del order["env"]["ZRAFT_REASON"]  # The guard adds the reason.
+        # This run may never start, so it becomes active only with its first report.
         self.automatic_cleanup = {order["seq"]: self.active.pop(order["seq"])}
         return order
 
@@ -83,5 +87,8 @@ class OrderedRuns:
         """Return the run that a report is about; None if it is over."""
         if seq in self.automatic_cleanup:
             self.active[seq] = self.automatic_cleanup.pop(seq)
-        run = self.active.pop(seq, None) if is_last_report else self.active.get(seq)
+        if is_last_report:
+            run = self.active.pop(seq, None)
+        else:
+            run = self.active.get(seq)
         return run or self.failed_cleanup.get(seq)

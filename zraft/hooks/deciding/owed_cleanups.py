@@ -2,6 +2,9 @@
 
 A cleanup is the run of the follower hook, or of the stop hook, that undoes a run of the leader hook. Until it has
 succeeded, it is *owed*, and is called a `Debt`. `debts` keeps the list, also across restarts of the node.
+
+A debt is *lasting* if its run has started a service that outlasts the hook. Its `links` say in which release it has
+run. The node is the *holder* while it has the script lease; the newest debt is then that of the running job.
 """
 
 from msgspec.structs import replace

@@ -72,7 +72,7 @@ class _JournalLine(msgspec.Struct, frozen=True):
     last_line: Any = ""
     """The last line with any text that the run has printed."""
     is_said: Any = False
-    """See `LateReport.is_said`."""
+    """Whether the guard has also written the report to systemd's journal."""
 
 
 _EVENT_FIELDS = ("hook", "seq", "event", "term", "life", "at_ms", "printed_ms")
@@ -140,7 +140,10 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
     by_guard = _without_output(late)
     by_node = _decoded(recorded)
     runs = _in_order(by_node, by_guard)
-    released, unbounded = (_notice(_read(directory / name)) for name in (RELEASED, UNBOUNDED))
+    # The guard stores two secrets: that of the last lease that it has released, and that of the last lease without a
+    # deadline, as in a pause. The second proves a release only once nothing is left of that lease's job.
+    released = _notice(_read(directory / RELEASED))
+    unbounded = _notice(_read(directory / UNBOUNDED))
     if unbounded is not None and released is not None and released.term >= unbounded.term:
         unbounded = None  # It would replace the newer proof.
     elif unbounded is not None and not has_cleanup and _is_idle(directory):
@@ -175,6 +178,7 @@ def _decoded(recorded: Iterable[Event]) -> list[_Run]:
 
 
 def _as_hook_event(data: dict[str, Any]) -> HookEvent:
+    """Return the decoded event, or `_UNREADABLE` if it or its list of debts is invalid."""
     try:
         event = convert(data, HookEvent)
         convert(event.owed or [], list[Debt])
@@ -209,8 +213,12 @@ def take_orphan_reports(directory: Path) -> list[LateReport]:
 
 
 def _late_reports(content: bytes) -> list[LateReport]:
+    """Decode the file `ORPHAN`. The guard writes output last, so each line is moved before the end of its run."""
     late: list[LateReport] = []
-    for report in filter(None, map(_report, content.splitlines())):
+    for line in content.splitlines():
+        report = _report(line)
+        if report is None:
+            continue
         data = _event_data(report)
         event = _as_hook_event(data)
         nulls = tuple(name for name, value in data.items() if value is None)
@@ -241,6 +249,7 @@ def _is_idle(directory: Path) -> bool:
 def _is_interrupted(runs: list[_Run]) -> bool:
     """Return whether no cleanup has ended after the last run of the leader hook."""
     boot_order = _boot_order(runs)
+    # A place is a pair of the process's position and the run's number. This one precedes all real ones.
     last_leader_run = last_cleanup = (-1, 0)
     for boot_id, run in runs:
         place = boot_order[boot_id], run.seq

@@ -44,7 +44,10 @@ class Probation:
         """End the probation if this recovery of the health check is enough evidence."""
         if kind is Recovery.BY_ITSELF:
             self._fault = ""
-        elif self._fault and not self._was_doubtful and (self._fault == "check" or kind > Recovery.OTHER_QUESTION):
+            return
+        # A check that may only test less in the new role says nothing about a failure of the job itself.
+        is_relevant = self._fault == "check" or kind > Recovery.OTHER_QUESTION
+        if self._fault and is_relevant and not self._was_doubtful:
             self._fault = ""
             self._was_doubtful = True
 

@@ -32,7 +32,8 @@ class Retry:
 
         A run that is no retry, but is for a new role or leader, resets the backoff.
         """
-        self.count = self.count if is_retry else 0
+        if not is_retry:
+            self.count = 0
         self.due_at = inf
 
     def hurry(self) -> None:

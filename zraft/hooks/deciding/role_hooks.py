@@ -43,6 +43,7 @@ class RoleHooks:
         self.retry_at = inf
         """When the next retry is due, if only time holds it back."""
         self.following = Following()
+        """Whether the service on this standby follows the current leader."""
         self.cleanup_failure = ""
         """How the newest `follower` hook failed, such as ``exit code 1``; empty if it did not."""
         self.cleanup_output = ""
@@ -50,9 +51,10 @@ class RoleHooks:
 
     def context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
         """Return the context for a run of a hook. `previous` is the last role; `role` is by default the lifecycle's."""
-        before = self._leader_before if now.leader else self.leader
+        # While no leader is known, the last known one is the previous leader.
+        previous_leader = self._leader_before if now.leader else self.leader
         new_role = role or role_in(self._life.state) or "follower"
-        return RunContext(new_role, previous, now.term, now.reason, now.leader, before, now.commit_index)
+        return RunContext(new_role, previous, now.term, now.reason, now.leader, previous_leader, now.commit_index)
 
     def observe(self, now: NodeRole) -> None:
         """Note a new leader or a new campaign."""
@@ -92,8 +94,9 @@ class RoleHooks:
                 self.first_tries[event] = self.notifications.pop(event)
                 return event, self.first_tries[event]
         could_start_job = now.role == Role.LEADER and now.may_start and now.holds_lease
-        if self._life.is_holder or could_start_job:
+        if self._life.is_holder or could_start_job:  # A retry of the follower hook could stop this node's own job.
             return None
+        # `leader_changed` is repeated only while another node leads. Take the retry that is due first.
         events = RETRIED_EVENTS if now.leader not in (None, self._settings.node) else ("follower",)
         event = min(events, key=lambda each: self.retries[each].due_at)
         if now_ms < self.retries[event].due_at:
@@ -139,4 +142,4 @@ class RoleHooks:
         """Repeat `leader_changed` if a required check passes again, since the service may have lost its leader."""
         has_followed = "leader_changed" in self.first_tries and self._settings.retries("leader_changed")
         if has_followed and self.following.check_recovered(recovery):
-            self.retries["leader_changed"].due_at = -inf
+            self.retries["leader_changed"].due_at = -inf  # As soon as possible.

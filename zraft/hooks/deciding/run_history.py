@@ -15,12 +15,13 @@ from zraft.wire.readiness import Course, Readiness, RunSummary
 class RunHistory:
     """Merges the runs of `node` with the summaries of other nodes."""
 
+    # `newest` is the newest summary of all. `_before` is the newest one that precedes this node's last run; the
+    # crashes in it are those to which that run adds.
     newest = _before = RunSummary()
-    """`newest` is the newest summary of all, and `_before` the newest that precedes this node's last run."""
     unready_since = inf
     """Since when the cluster has had leaders, but no ready run."""
     _run = Course()
-    """This node's last run."""
+    """This node's last run: its term, its number and its readiness."""
 
     def __init__(self, node: NodeId, *, has_script: bool) -> None:
         self._node = node
@@ -29,10 +30,11 @@ class RunHistory:
     def heard(self, summary: RunSummary) -> bool:
         """Merge the summary that another node has sent; return whether it was new to this node."""
         if summary.node == self._node and not self._has_script:  # The user has removed the job since.
+            # Replace the summary by an empty one of the same term, with a higher counter.
             summary = RunSummary((summary.version[0], summary.version[1] + 1))
         if summary.version > self.newest.version:
             self.newest = summary
-        elif self._before.version < summary.version < (self._run.term, 0):
+        elif self._before.version < summary.version < (self._run.term, 0):  # Newer, but from before this node's run.
             self._before = summary
         else:
             return False
@@ -40,20 +42,22 @@ class RunHistory:
 
     def follow(self, run: Course, *, has_lost_processes: bool = False, has_cleanup: bool = False) -> None:
         """Summarize this node's last run, unless a later one is known."""
-        if not self._has_script or not run.term or run.term < self.newest.version[0]:
+        newest_term, counter = self.newest.version
+        if not self._has_script or not run.term or run.term < newest_term:
             return
         if run.seq != self._run.seq:
             self._before = self.newest
         self._run = run
-        counter = self.newest.version[1]
         is_ready = run.readiness is Readiness.READY and not has_lost_processes
-        facts = self._node, is_ready, self._before.crashes.after(run), has_cleanup
-        if RunSummary((run.term, counter), *facts) != self.newest:
-            self.newest = RunSummary((run.term, counter + 1), *facts)
+        crashes = self._before.crashes.after(run)
+        # The counter rises only if something else has changed.
+        if RunSummary((run.term, counter), self._node, is_ready, crashes, has_cleanup) != self.newest:
+            self.newest = RunSummary((run.term, counter + 1), self._node, is_ready, crashes, has_cleanup)
 
     def observe(self, term: Term, now_ms: float, *, has_leader: bool, is_paused: bool) -> None:
         """Update `unready_since`. While hooks are paused, the run of an earlier term still counts."""
-        if self.newest.is_ready and (is_paused or self.newest.version[0] == term):
+        newest_term, _ = self.newest.version
+        if self.newest.is_ready and (is_paused or newest_term == term):
             self.unready_since = inf
         elif has_leader:
             self.unready_since = min(self.unready_since, now_ms)

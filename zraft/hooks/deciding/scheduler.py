@@ -11,7 +11,10 @@ nor the follower hook.
    follower hook has failed, a later `observe` repeats it, unless that failure is ignored.
 4. **An operator steps in**, with `restart`, `finish` or `stop`.
 
-The package's docstring explains the parts, and `guarantee` proves that two leader hooks never run at once.
+A *cleanup* is the run of the follower hook, or of the stop hook, that undoes a run of the leader hook. It must run in
+the release in which that run has started, so its order carries `links`: where the symbolic links pointed then.
+
+`guarantee` proves that two leader hooks never run at once.
 """
 
 import math
@@ -47,11 +50,17 @@ class HookScheduler:
         self.is_stopping = False
         """Whether the node is stepping down to shut down. The stop hook then runs when its leadership ends."""
         self.life = Lifecycle(settings.restart_policy.backoff_max_ms)
+        """The state of the leader hook. In the states `HOLDING`, this node is the *holder* of the script lease."""
         self.runs = OrderedRuns()
+        """The runs that were ordered and have not ended, by number."""
         self.cleanups = Cleanups(settings, self.life)
+        """The cleanups that are still pending."""
         self.role_hooks = RoleHooks(settings, self.life, self.runs, self.cleanups)
+        """The retries of failed hooks, and the hooks that only notify."""
         self.leader_hook = LeaderHook(settings, self.life)
+        """What the newest run of the job has done."""
         self.stop_progress = StopProgress(self.life)
+        """How far a planned stop has come."""
         self.node_condition = ConditionTracker(
             settings,
             self.life,
@@ -61,6 +70,7 @@ class HookScheduler:
             leader_hook=self.leader_hook,
         )
         self.rereading = Rereading()
+        """When the hooks get new values from an `env_file`."""
 
     # -- the role changes ----------------------------------------------------------------------------------------------
 
@@ -77,6 +87,7 @@ class HookScheduler:
             self.node_condition.state_changed(before, now_ms)
             orders += self._enter(before, now)
             before = life.state
+        # A retry or a notification runs only if no change of role has ordered a hook.
         if orders or now.paused or life.is_stopped:
             return orders
         retry_or_notification = self.role_hooks.take_due(now, now_ms)
@@ -108,6 +119,7 @@ class HookScheduler:
         return self.runs.order(self.settings, "power_off", context, "")
 
     def _observe_leader(self, now: NodeRole) -> None:
+        """Tell the health check and the role hooks which node leads."""
         if (now.leader or "") != self.node_condition.check_context.leader:
             host = self.settings.host_of(now.leader)
             self.node_condition.tell_check(leader=now.leader or "", leader_host=host)
@@ -130,6 +142,7 @@ class HookScheduler:
         """Return the orders for the transition from `before` to the present state."""
         state = self.life.state
         previous = role_in(before)
+        # First choose the reason that the hook is told, and then the hook.
         if state is State.STOPPED:
             now = now._replace(reason="shutdown")
         elif before is State.NEW:
@@ -152,6 +165,7 @@ class HookScheduler:
     def _orders_for_role(self, role: str, previous: str | None, now: NodeRole) -> list[ScriptOrder]:
         """Return the orders for becoming ``leader`` or ``follower``."""
         leads_without_hook = role == "leader" and role not in self.settings.programs
+        # The check learns of the leader's role by a run number. Without a leader hook, the term stands in for one.
         self.node_condition.tell_check(is_restarting=False, leader_run=now.term if leads_without_hook else 0)
         if role == "leader":
             self.role_hooks.forget_leaders()
@@ -162,9 +176,9 @@ class HookScheduler:
 
     def _continue_service(self, now: NodeRole) -> RunOrder:
         """Return the order of an automatic restart. In a pause the node may follow by now, under the same lease."""
-        has_finished = self.runs.leader_run == self.stop_progress.seq
+        follows_planned_stop = self.runs.leader_run == self.stop_progress.seq
         order = self._run("leader", "leader", now._replace(term=self.life.term, reason="restart"))
-        if not has_finished:  # After a planned stop, the new run must show that it is ready.
+        if not follows_planned_stop:  # After a planned stop, the new run must show that it is ready.
             self.leader_hook.last.continue_with(order["seq"])
         return order
 
@@ -172,7 +186,7 @@ class HookScheduler:
         """Return the order for the hook of a role. That of the leader hook includes the cleanup after it."""
         if event == "leader":
             self.rereading.use_newest()
-        follows = self.runs.leader_run
+        follows = self.runs.leader_run  # The number of the job's last run, after which this hook comes.
         self.runs.leader_run = None
         context = self.role_hooks.context(previous, now)
         self.role_hooks.first_tries[event] = context
@@ -195,22 +209,25 @@ class HookScheduler:
         if run is None:
             return None
         has_lease = run.term == self.life.lease_term and report.seq == self.runs.leader_run
-        is_held = has_lease and not self.life.is_finishing
+        # A job that is finishing for a planned stop still has the lease, but the node has given it up.
+        is_current = has_lease and not self.life.is_finishing
         if isinstance(report, Output):
             report = replace(report, line=without_colours(report.line))
         if isinstance(report, Started) and run.event == "leader":
             self._leader_hook_started(report.seq, now_ms)
-        output = self.leader_hook.reported(run, report, now_ms, is_held=is_held)
-        is_restarting = self.node_condition.check_context.is_restarting and not is_held
+        output = self.leader_hook.reported(run, report, now_ms, is_current=is_current)
+        # A restart is over with the first report about the new run.
+        is_restarting = self.node_condition.check_context.is_restarting and not is_current
         self.node_condition.tell_check(lost_run=self.leader_hook.leftovers.lost_run, is_restarting=is_restarting)
         event = hook_event(run, self.settings.programs[run.event], report, output)
         event = self.cleanups.follow(event, has_leader_hook_succeeded=self.leader_hook.last.course.has_succeeded)
         if isinstance(report, Ended | Failed):
             self._run_ended(run, report, output, now_ms, has_lease=has_lease)
         event = self.stop_progress.follow(event, now_ms)
-        return self._with_why_job_ends(event, is_held=is_held)
+        return self._with_why_job_ends(event, is_current=is_current)
 
     def _leader_hook_started(self, seq: int, now_ms: float) -> None:
+        """Tell the check of a new run of the job. An automatic restart counts as new only if the check has passed."""
         self.role_hooks.forget_cleanup_failure()
         if not self.leader_hook.last.is_continued_by(seq) or self.node_condition.check.has_passed:
             self.node_condition.tell_check(leader_run=seq if self.life.is_holder else 0, leader_run_at=now_ms)
@@ -218,6 +235,7 @@ class HookScheduler:
     def _run_ended(
         self, run: OrderedRun, report: Ended | Failed, output: str, now_ms: float, *, has_lease: bool
     ) -> None:
+        """Pass the end of a run to the part that judges it, and tell the health check what follows."""
         if has_lease:
             has_failed = self.leader_hook.ended(report, now_ms)
             if has_failed:
@@ -227,14 +245,14 @@ class HookScheduler:
             if has_done_its_work:
                 self.node_condition.tell_check(role_run=report.seq)
 
-    def _with_why_job_ends(self, event: HookEvent, *, is_held: bool) -> HookEvent:
+    def _with_why_job_ends(self, event: HookEvent, *, is_current: bool) -> HookEvent:
         """Return an event with what explains the end of the job, beyond the guard's report."""
         match event:
             case (
                 HookEvent(event="leader", state=HookState.KILLED) | HookEvent(event="follower", state=HookState.STARTED)
             ):
                 return self.node_condition.with_failed_check(event, event.term)
-            case HookEvent(event="leader", state=HookState.ENDED, exit_code=0) if is_held:
+            case HookEvent(event="leader", state=HookState.ENDED, exit_code=0) if is_current:
                 is_service = self.settings.programs["leader"].is_service
                 return replace(event, starts_again=self.life.awaits_restart if is_service else None)
         return event

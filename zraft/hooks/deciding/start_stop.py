@@ -59,7 +59,8 @@ class StartStopWatch:
         A slow stop hook could not be reported otherwise, since its node exits with it.
         """
         for event in past:
-            self._slow_cleanup = "" if self._needs_cleanup else self._slow_cleanup
+            if self._needs_cleanup:  # A later run has followed, so the slow cleanup was not the last one.
+                self._slow_cleanup = ""
             self.observe(event, inf, leads=False)
         self._is_logged = False
         self._was_interrupted = False
@@ -74,6 +75,7 @@ class StartStopWatch:
         if name == "leader" and state == HookState.KILLED and not self._needs_cleanup:
             self._was_interrupted = True
             return _INTERRUPTED
+        # Output with a duration is the guard's remark that the hook has exited, but that its processes go on.
         has_left_processes = leads and state == HookState.OUTPUT and event.duration_ms is not None
         if name == "leader" and (state == HookState.ENDED or has_left_processes):
             self._needs_cleanup = True
@@ -94,7 +96,9 @@ class StartStopWatch:
     def warning(self, now_ms: float) -> str:
         """Return a warning if a cleanup outlasts the next leader's wait, or the leader hook was killed; else ""."""
         name, began_ms = self._cleanup
-        slow = self._slow_cleanup or (name if name and now_ms - began_ms > waits_ms(self._settings) else "")
+        slow = self._slow_cleanup
+        if not slow and name and now_ms - began_ms > waits_ms(self._settings):
+            slow = name  # The running cleanup has taken too long already.
         if not slow:
             return _INTERRUPTED if self._was_interrupted else ""
         return (

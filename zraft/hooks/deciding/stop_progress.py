@@ -17,7 +17,7 @@ class StopProgress:
 
     def __init__(self, life: Lifecycle) -> None:
         self._life = life
-        self.begin(0, StopCause.RESTART, 0, 0)
+        self.begin(0, StopCause.RESTART, 0, 0)  # Sets all fields. No run has the number 0.
 
     def begin(self, seq: int, cause: StopCause, now_ms: float, grace_ms: int) -> None:
         """Record that the run of this number gets its stop signal."""

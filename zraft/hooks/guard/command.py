@@ -104,16 +104,20 @@ class CommandGuard:
         """The pipe for the command's exec error, and the pipe to its standard input; -1 for none."""
         self._has_own_group = family.knows_only_groups()
         self._result = ""
-        """How the command itself has ended."""
+        """How the command itself has ended, as a report such as ``exit 0``; empty while it runs."""
         self._is_waiting = False
         """Whether the command has succeeded, and its background processes go on."""
         self._end_reason = ""
         """Why the guard has ended the command; empty if it has not."""
         self._sigterm_ms = inf
-        """When SIGTERM was sent."""
+        """When SIGTERM was sent; infinite until then."""
 
     def serve(self) -> None:
-        """Run the command as often as it is wanted, and report each run."""
+        """Run the command as often as it is wanted, and report each run.
+
+        For each run, `_await_begin` reads its settings, `_start` forks the command, and `_follow` waits until it is
+        over. The report is `_end_reason` if the guard has ended the command, and otherwise the command's own `_result`.
+        """
         children.ignore_signals()
         while self._await_begin():
             if boot_ms() >= self._until_ms:  # This process was stopped meanwhile, or the runner was.
@@ -127,7 +131,7 @@ class CommandGuard:
             self._follow()
             stays = "again" in self._flags and not self._end_reason and self._tree.is_gone
             family.forget_groups()
-            self._report((self._end_reason or self._result) + READY * stays)
+            self._report((self._end_reason or self._result) + READY * stays)  # READY is added only if it stays.
             if not stays:
                 return
             self._forget_run()
@@ -136,6 +140,7 @@ class CommandGuard:
         """Read the runner's orders up to ``begin``; return False if the runner has exited or cancelled."""
         while True:
             data = self._rest
+            # Read until a whole line is there. Only the newest piece is searched, since a line of input may be long.
             while b"\n" not in data:
                 data = bytearray(os.read(self._orders, _READ_BYTES))
                 if not data:
@@ -155,6 +160,7 @@ class CommandGuard:
             else:
                 assert kind == "begin", f"unknown order {line!r}"
                 token, until_ms, *self._flags = value.split(" ")
+                # A run without a lock has "-" in place of a fencing token.
                 self._environment |= {} if token == "-" else {b"ZRAFT_FENCING_TOKEN": token.encode()}  # noqa: S105
                 self._has_own_group |= "group" in self._flags
                 self._until_ms = float(until_ms)
@@ -162,8 +168,10 @@ class CommandGuard:
 
     def _follow(self) -> None:
         """Carry out orders until no process of the command is left to wait for."""
+        # First carry out the orders that have arrived together with "begin".
         self._carry_out(b"")
         if self._until_ms < inf:
+            # Under a lock, neither the terminal nor a busy host may delay this guard.
             os.setsid()
             resources.lock_memory()
             resources.raise_priority(NICE)
@@ -176,6 +184,7 @@ class CommandGuard:
             for descriptor, _ in self._timer.wait(poll):
                 if descriptor == self._wakeup:
                     os.read(self._wakeup, _READ_BYTES)
+                # The other descriptors are the orders and the command's input. Each call returns False when it is done.
                 elif not (self._read_orders() if descriptor == self._orders else self._write_input()):
                     poll.unregister(descriptor)
             self._act(boot_ms())
@@ -184,6 +193,7 @@ class CommandGuard:
             os.close(self._stdin_pipe)
 
     def _start(self) -> None:
+        """Fork the command. If its exec fails, the child writes the exit code and the reason to a pipe."""
         self._exec_error_pipe, failure = pipe()
         stdin = None
         if self._input is not None:
@@ -200,7 +210,7 @@ class CommandGuard:
             finally:
                 os._exit(NOT_RUNNABLE)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        family.follow(pid, -pid)
+        family.follow(pid, -pid)  # The child, and the process group that it may lead.
         self._tree = ProcessTree(pid)
         os.close(failure)
         if stdin is not None:
@@ -240,12 +250,16 @@ class CommandGuard:
         """Return when SIGTERM or the first SIGKILL is due."""
         if self._tree.is_killed:
             return inf
-        return self._until_ms - self._grace_ms if self._sigterm_ms == inf else self._kill_ms()
+        if self._sigterm_ms == inf:
+            return self._until_ms - self._grace_ms
+        return self._kill_ms()
 
     def _kill_ms(self) -> float:
+        """Return when SIGKILL is due: after the grace period, and at the latest when the lock may expire."""
         return min(self._sigterm_ms + self._grace_ms, self._until_ms)
 
     def _act(self, now_ms: float) -> None:
+        """Send the signals that are due. SIGTERM comes one grace period before the lock may expire."""
         if self._sigterm_ms == inf and now_ms >= self._until_ms - self._grace_ms:
             self._end("lost")
         if now_ms >= self._kill_ms():
@@ -255,6 +269,7 @@ class CommandGuard:
     def _end(self, why: str) -> None:
         """Send SIGTERM to the command and all its descendants, once."""
         if self._sigterm_ms == inf:
+            # A command that has already exited keeps its result, unless the guard was waiting for its processes.
             self._end_reason = "" if self._result and not self._is_waiting else why
             self._sigterm_ms = boot_ms()
             self._tree.terminate()
@@ -269,7 +284,7 @@ class CommandGuard:
                 self._is_waiting = True
                 self._report(WAITING)
             else:
-                self._end("")
+                self._end("")  # End what the command has left. That is no reason to report.
         return not self._tree.is_gone
 
     def _exited(self, code: int) -> None:

@@ -28,7 +28,14 @@ LOCK_RETRY_MS = 20.0
 
 
 class Executor:
-    """Starts and ends the hooks of `queue`. Takes `lock` before the first hook. `publish` gets each ended lease."""
+    """Starts and ends the hooks of `queue`. Takes `lock` before the first hook. `publish` gets each ended lease.
+
+    In each turn, the guard calls `act`, `release`, `start_next` and `prepare_keeper`, in this order. Each tells the
+    queue what has happened, and `carry_out` then performs what the queue asks for.
+
+    A *cleanup* is the run of the follower hook or the stop hook that undoes a run of the leader hook. It must run in
+    the same release, so it gets that run's `links`: a snapshot of where the symbolic links pointed at its start.
+    """
 
     def __init__(
         self,
@@ -151,6 +158,7 @@ class Executor:
 
     def with_links(self, order: RunOrder) -> RunOrder:
         """Return a cleanup with the links of the run that it undoes. The node may order it before it knows them."""
+        # Prefer the links of the active run, and else take those of the last leader hook.
         links = self.run.links if self.run is not None and self.run.links else self._owed_links
         if order["event"] not in CLEANERS or not links:
             return order
@@ -200,6 +208,7 @@ class Executor:
             self._next_keeper = None
 
     def _reap(self) -> None:
+        """Collect the children that have exited: the spare keeper, or processes of the active run."""
         for pid, status in family.ended_children():
             if pid is not None and self._next_keeper is not None and pid == self._next_keeper.pid:
                 self._next_keeper.close_pipes()

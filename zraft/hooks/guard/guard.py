@@ -89,6 +89,13 @@ class Guard:
     `orders` and `reports` are the non-blocking pipes from and to the node. `lock` is taken before the first hook.
     `node` is the process id of the node, which is the parent; None if it has exited already.
     `calls` is the descriptor of the node's `zraft.system.call_record`, if the guard has inherited one.
+
+    The loop alternates between `_wait`, which sleeps and then reads orders and reports, and `_turn`, which acts on
+    them. `_queue` decides which hook runs, and `_executor` starts and ends the processes.
+
+    The loss of the node has two stages. The guard is *orphaned* as soon as a pipe closes, and then cleans up alone.
+    `_node_ended` follows once the process has certainly exited. Only then may the guard publish the lease's second
+    secret, ``died``, which proves that exit to the peers.
     """
 
     def __init__(self, orders: int, reports: int, lock: HookLock, node: int | None, calls: int | None = None) -> None:
@@ -99,6 +106,7 @@ class Guard:
         self._lock = lock
         self._node = node
         self._is_told_of_exit = signal_at_parent_exit(signal.SIGCHLD)
+        """Whether the kernel sends a signal when the node exits. If not, the guard must poll for that."""
         self._decoder = Decoder(ORDERS)
         self._writer = Writer(reports, REPORT_BACKLOG_BYTES_MAX)
         self._reporter = Reporter(self._writer, os.path.join(os.path.dirname(lock.path), JOURNAL))
@@ -113,6 +121,7 @@ class Guard:
         self._notices: Notices | None = None
         """Tells the peers when a script lease has ended; None until the node has named them."""
         self._secret: list[str] = []
+        """The keys with which notices are encrypted; empty if they are not."""
         self._orphaned = False
         """The node has exited or closed its pipe. The guard finishes its work and exits."""
         self._node_ended = False
@@ -123,7 +132,7 @@ class Guard:
         """Since when nothing is left to run."""
         self._exit_at: float | None = None
         """Until when an idle guard delays its exit, to reach the peers or to see the node exit."""
-        self._poll.register(reports, 0)
+        self._poll.register(reports, 0)  # Even without any event, poll reports that the reader has gone.
 
     def serve(self) -> None:
         """Work until the node has exited or ordered a stop, and no process of a hook is left."""
@@ -189,6 +198,7 @@ class Guard:
         self._executor.carry_out()
         for descriptor, events in found:
             self._handle(descriptor, events)
+        # A process gets another parent when its own has exited.
         if self._node not in (None, os.getppid()):
             self._handle_node_exit()
 
@@ -245,6 +255,7 @@ class Guard:
         self._lock.release()
         exit_delays = [None if self._notices is None else self._notices.wait_until(now_ms)]
         if self._orphaned and self._node is not None and self._queue.leases.published is not None:
+            # Wait a moment for the node's exit, so that the peers also get the secret "died".
             exit_delays.append(self._idle_since + NODE_END_MS)
         self._exit_at = min((at_ms for at_ms in exit_delays if at_ms is not None and at_ms > now_ms), default=None)
         return self._exit_at is None and (self._orphaned or not self._writer.backlog_bytes)
@@ -295,9 +306,10 @@ class Guard:
     def _renew(self, order: dict[str, Any]) -> None:
         lease = self._queue.renew(order["seq"], order["deadline_ms"])
         if lease is not None and lease.claim is not None and lease.deadline_ms is None:
+            # This lease never expires, so store its secret in case both node and guard die.
             self._reporter.leave(lease.claim["term"], lease.claim["released"])
         if self._notices is not None:
-            self._notices.set_successors(order["order"])
+            self._notices.set_successors(order["order"])  # The nodes that should campaign, the preferred one first.
         self._reporter.answer({"kind": "renewed", "n": order["n"], "late_ms": self._late_ms})
         self._late_ms = 0
 
@@ -331,6 +343,7 @@ class Guard:
             line = f"the node has not answered for {silent_ms / 1_000:g} s; its guard has killed it, for a restart\n"
             if select.select([], [2], [], 0)[1]:  # The journal may be what the node hangs in.
                 with suppress(OSError):  # There is no other place to say it; systemd logs the signal.
+                    # For systemd's journal, the prefix <3> marks the line as an error.
                     os.write(2, f"{'<3>' if 'JOURNAL_STREAM' in os.environ else ''}{line}".encode())
 
     # End of a lease, and of the node
@@ -370,6 +383,7 @@ def main(arguments: list[str]) -> int:
     if os.isatty(0) or len(arguments) not in (1, 2) or not os.path.isabs(arguments[0]):
         print("the guard is started by a node; run: zraft node run", file=sys.stderr)
         return 2
+    # With a boot id as its second argument, this guard only runs the cleanup that a dead guard has left.
     inherited = json.load(sys.stdin) if arguments[1:] else None
     calls = call_record.inherited_descriptor()
     orders, reports = children.claim_pipes() if calls is None else children.claim_pipes(calls)

@@ -64,7 +64,7 @@ class Keeper:
         """The guard has exited: there are no more orders, and reports are not read."""
         self._over = False
         """No process of the run is left, and this was reported."""
-        self._poll.register(reports, 0)
+        self._poll.register(reports, 0)  # Even without any event, poll reports that the reader has gone.
 
     def serve(self) -> None:
         """Work until no process of the run is left and, if the guard exists, this is reported."""
@@ -77,6 +77,7 @@ class Keeper:
             self._turn()
 
     def _finished(self) -> bool:
+        """Return whether to exit: no run is active, and its last report is written or has no reader."""
         return self._run is None and (self._guard_gone or (self._over and not self._writer.backlog_bytes))
 
     def _handle(self, descriptor: int) -> None:

@@ -1,4 +1,11 @@
-"""The guard's handles of a keeper: `KeeperProcess` before its run, `ActiveRun` while it has one."""
+"""The guard's handles of a keeper: `KeeperProcess` before its run, `ActiveRun` while it has one.
+
+A *keeper* is the process between the guard and one hook. It starts the hook, reports on it, and ends all its processes.
+The guard passes those reports on to the node, and kills the processes itself if the keeper is late or dead.
+
+`FINISH` is the reason of a planned stop, in which the job may finish its work. It has nothing to do with
+`ActiveRun.finish`, which closes any run.
+"""
 
 import os
 import select
@@ -48,6 +55,18 @@ class ActiveRun:
     """The guard's view of a hook that runs under a keeper, until no process of the hook is left.
 
     `order` is the node's `run` order, and `nice` the hook's nice value.
+
+    A run goes through these steps:
+
+    1. The keeper reports ``started``, and then the hook's output.
+    2. The guard may call `end`, which sets `_end_reason`. Any later reason replaces that of a planned stop, so
+       `_was_finishing` remembers that there was one.
+    3. If the hook exits and leaves processes, the keeper reports ``exited``, which sets `_exit_status`. An exit that
+       the guard has not caused also sets `has_exited`.
+    4. Once no process is left, the keeper sends `_final_report`, and exits. If it dies before that, the guard kills the
+       remaining processes itself.
+    5. The run is then `over`. `outcome` tells the queue how it has ended, and `finish` tells the node. Without a final
+       report, `finish` makes one from `_exit_status` and `_end_reason`.
     """
 
     def __init__(
@@ -58,7 +77,7 @@ class ActiveRun:
         self.started = False
         """The hook has been started."""
         self.links = ""
-        """The snapshot of links that the hook follows."""
+        """Where symbolic links such as ``current`` pointed at the hook's start. Its cleanup must follow them."""
         self.keeper_pid = keeper.pid
         self.has_escaped = False
         """Whether the hook may have left a process that cannot be killed. Then nothing proves its lease's end."""
@@ -69,24 +88,31 @@ class ActiveRun:
         self._poll = poll
         self._decoder = Decoder(KEEPER_REPORTS)
         self._writer = Writer(keeper.orders, ORDER_BACKLOG_BYTES_MAX)
+
+        # The hook, and how it ends.
         self._began_ms = boot_ms()
         self._pid: int | None = None
         """Process id of the hook."""
-        self._result: dict[str, Any] = {"exit_code": None, "signal": None, "duration_ms": 0}
+        self._exit_status: dict[str, Any] = {"exit_code": None, "signal": None, "duration_ms": 0}
         """Exit code or signal of the hook itself, as far as known."""
-        self._final: dict[str, Any] | None = None
+        self._final_report: dict[str, Any] | None = None
         """The last report of the keeper: no process of the hook is left."""
-        self._reason: str | None = None
+        self._end_reason: str | None = None
         """Why the hook is being ended."""
         self._late_ms = 0
+        """How long after the deadline of its lease the guard has ended the hook."""
         self._was_finishing = False
         """Whether the hook has got its stop signal for a planned stop."""
         self._keeper_deadline_ms: int | None = None
         """The lease deadline that was last sent to the keeper."""
+
+        # Output on its way to the node.
         self._unsent_lines: deque[dict[str, Any]] = deque()
         """The newest lines for which the pipe to the node had no room."""
         self._dropped = 0
         """Number of dropped lines that are not reported yet."""
+
+        # The keeper and its pipes.
         self._listening = True
         """The keeper has not closed its pipe for reports."""
         self._awaits_space = False
@@ -124,18 +150,29 @@ class ActiveRun:
             self._writer.flush()
 
     def set_deadline(self, deadline_ms: int | None) -> None:
-        """Tell the keeper when the lease ends, in case that this process is stopped then."""
+        """Tell the keeper when the lease ends, so that it can end the hook if the guard is frozen then.
+
+        The keeper waits for `KEEPER_WAIT_MS` beyond the deadline that it knows. So an extension by at most that time
+        needs no order, which saves one for most heartbeats. An earlier deadline, or None for no deadline, is always
+        sent.
+        """
         known_ms = self._keeper_deadline_ms
         if self._keeper_gone or deadline_ms == known_ms:
             return
-        if deadline_ms is None or known_ms is None or not known_ms <= deadline_ms <= known_ms + KEEPER_WAIT_MS:
+        needs_order = (
+            deadline_ms is None or known_ms is None or not known_ms <= deadline_ms <= known_ms + KEEPER_WAIT_MS
+        )
+        if needs_order:
             self._keeper_deadline_ms = deadline_ms
             self._writer.put({"kind": "until", "deadline_ms": deadline_ms})
 
     def end(self, reason: str, grace_ms: int, late_ms: int) -> None:
-        """End the hook: SIGTERM, the grace period, SIGKILL. See `run_queue.End`."""
-        if self._reason in (None, FINISH):
-            self._reason = reason
+        """End the hook: SIGTERM, the grace period, SIGKILL. `late_ms` says how long ago its deadline has passed.
+
+        After several calls, the earliest SIGKILL applies, and the first reason other than `FINISH`.
+        """
+        if self._end_reason in (None, FINISH):
+            self._end_reason = reason
             self._late_ms = late_ms
             self._was_finishing |= reason == FINISH
         if self._keeper_gone:
@@ -158,7 +195,7 @@ class ActiveRun:
             self._lose_keeper()
         elif pid == self._pid:
             killed = os.WIFSIGNALED(status)
-            self._result = {
+            self._exit_status = {
                 "exit_code": None if killed else os.WEXITSTATUS(status),
                 "signal": os.WTERMSIG(status) if killed else None,
                 "duration_ms": int(boot_ms() - self._began_ms),
@@ -171,11 +208,11 @@ class ActiveRun:
         """
         if not self._keeper_gone:
             return False
-        return self._final is not None or not set(family.own_descendants()) - {*spared}
+        return self._final_report is not None or not set(family.own_descendants()) - {*spared}
 
     def outcome(self) -> RunEnd:
         """Return how the run has ended, once it is `over`."""
-        final = self._final
+        final = self._final_report
         if final is None:  # Only the keeper could have told whether a process has escaped.
             is_unknown = family.knows_only_groups()
             return RunEnd(has_exited=self.has_exited, was_interrupted=self.was_interrupted, has_escaped=is_unknown)
@@ -185,7 +222,8 @@ class ActiveRun:
             is_done=final.get("reason") == "exit" and not self.was_interrupted,
             has_exited=self.has_exited,
             has_failed=has_failed,
-            lacked=final["reason"] if has_failed and final["exit_code"] is None and self._reason is None else None,
+            # A failure without an exit code is a passing shortage, as of memory, so another try may succeed.
+            lacked=final["reason"] if has_failed and final["exit_code"] is None and self._end_reason is None else None,
             was_interrupted=self.was_interrupted,
             has_escaped=self.has_escaped,
         )
@@ -193,26 +231,30 @@ class ActiveRun:
     @property
     def was_interrupted(self) -> bool:
         """Whether the keeper died before its hook, or a foreign SIGKILL, as of the OOM killer, hit the hook."""
-        if self._reason is not None:
+        if self._end_reason is not None:
             return False
-        final = self._final or {"reason": "keeper_died"}
+        final = self._final_report or {"reason": "keeper_died"}
         return final["reason"] == "keeper_died" or (final["reason"], final.get("signal")) == ("exit", signal.SIGKILL)
 
     def finish(self) -> None:
-        """Report the end of the run."""
+        """Send the node the remaining output, and the report that the run has ended."""
         if self._dropped:
             self._reporter.put({"kind": "dropped", "seq": self.seq, "lines": self._dropped})
         for line in self._unsent_lines:
             self._reporter.put(line)
-        if self._final is None:
-            reason = "keeper_died" if self._reason in (None, FINISH) else self._reason
-            self._final = {"kind": "ended", "seq": self.seq, **self._result, "reason": reason, "late_ms": 0}
-        if self._final["kind"] == "ended" and self._final["reason"] == "deadline":
+        if self._final_report is None:
+            reason = "keeper_died" if self._end_reason in (None, FINISH) else self._end_reason
+            self._final_report = {"kind": "ended", "seq": self.seq, **self._exit_status, "reason": reason, "late_ms": 0}
+        if self._final_report["kind"] == "ended" and self._final_report["reason"] == "deadline":
             # The delay of whichever process ended the hook.
-            self._final["late_ms"] = self._final["late_ms"] or self._late_ms
-        if self._was_finishing and self._final["kind"] == "ended" and self._final["reason"] not in (FINISH, "exit"):
-            self._final["cut_short"] = True
-        self._reporter.put(self._final)
+            self._final_report["late_ms"] = self._final_report["late_ms"] or self._late_ms
+        if (
+            self._was_finishing
+            and self._final_report["kind"] == "ended"
+            and self._final_report["reason"] not in (FINISH, "exit")
+        ):
+            self._final_report["cut_short"] = True  # Another reason has replaced the planned stop.
+        self._reporter.put(self._final_report)
 
     def _read(self) -> bool:
         """Read and handle some reports of the keeper; return whether there may be more."""
@@ -230,14 +272,18 @@ class ActiveRun:
         return True
 
     def _handle_report(self, report: dict[str, Any]) -> None:
+        """Record what a report of the keeper says. Pass it on, unless it is only for the guard or must wait."""
         kind = report["kind"]
-        self.has_exited |= self._reason is None if kind == "exited" else report.get("reason") == "exit"
+        # The hook has exited by itself if "exited" comes before any order to end it, or if the final reason is "exit".
+        self.has_exited |= self._end_reason is None if kind == "exited" else report.get("reason") == "exit"
         if kind == "killing":
             self._kill_due_at = None
         elif kind == "escaped":
             self.has_escaped = True
         elif kind in ("ended", "failed"):
-            self._final = report
+            self._final_report = report
+        # A line with "holder" carries a report of zraft-floating-ip. It must not be dropped, so it takes the last
+        # branch.
         elif kind == "output" and "holder" not in report:
             self._pass_on(report)
         elif kind == "dropped":
@@ -246,9 +292,10 @@ class ActiveRun:
             if kind == "started":
                 self.started, self._pid = True, report["pid"]
                 self.links = report.get("links", "")
+                # The negative pid is the hook's process group, which the guard must kill if the keeper dies.
                 family.follow(-report["pid"])
             elif kind == "exited":
-                self._result = {name: report[name] for name in self._result}
+                self._exit_status = {name: report[name] for name in self._exit_status}
             self._reporter.put(report)
 
     def _pass_on(self, line: dict[str, Any]) -> None:
@@ -276,7 +323,7 @@ class ActiveRun:
             self._poll.unregister(self._keeper.orders)
             self._awaits_space = False
         self._keeper.close_pipes()
-        if self._final is None:
+        if self._final_report is None:
             self._rounds.begin(boot_ms())
 
     def _close_reports(self) -> None:

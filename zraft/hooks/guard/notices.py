@@ -70,6 +70,7 @@ class Notices:
         """Cluster id, name and boot id of the node."""
         self._peers: dict[str, _Peer] = {}
         self._order: tuple[str, ...] = ()
+        """The nodes that should campaign if this node dies, the preferred one first."""
         self._announcements: list[_Announcement] = []
         self._renew_ms = 0.0
         """When to look for failed handshakes next."""
@@ -85,8 +86,10 @@ class Notices:
             raise ValueError(f"invalid node name: {order['node']!r}")
         self._sender = int(order["cluster_id"], 16), order["node"], int(order["boot_id"], 16)
         wanted = {peer: where for peer, where in order["endpoints"].items() if peer != order["node"]}
+        # Close the connections to peers that are gone or have moved.
         for peer in [peer for peer, known in self._peers.items() if wanted.get(peer) != known.endpoint]:
             self._peers.pop(peer).close()
+        # Connect to each new peer, and collect those for which that fails.
         invalid = [peer for peer, where in wanted.items() if peer not in self._peers and not self._connect(peer, where)]
         if invalid:
             raise ValueError(f"invalid endpoint of {', '.join(invalid)}")
@@ -143,10 +146,12 @@ class Notices:
         self._factory.close(int(PATIENCE_MS))
 
     def _send(self, announcement: _Announcement) -> None:
+        """Offer a notice to each peer once, and note which sockets have accepted it."""
         for peer, known in list(self._peers.items()):
             socket = known.watch.socket
             codec = known.codec
-            if was_sent_back(socket) and self._connect(peer, known.endpoint):  # The address may be right by now.
+            # Another node has answered at this address, and refused. Connect again: the address may be right by now.
+            if was_sent_back(socket) and self._connect(peer, known.endpoint):
                 known.close()
                 announcement.unreached.add(peer)
                 continue
@@ -157,6 +162,7 @@ class Notices:
             announcement.unreached.discard(peer)
 
     def _connect(self, peer: str, endpoint: str) -> bool:
+        """Open a connection to a peer, and store it in `_peers`; return False if ZeroMQ refuses."""
         assert self._sender is not None, "set with the peers"
         cluster_id, node, boot_id = self._sender
         boot_id = boot_id_towards(peer, boot_id)

@@ -43,6 +43,7 @@ class Lines:
         dropped = max(0, rest.count(b"\n") - last)
         if dropped:  # There may be thousands, so they are only counted.
             self._forget()
+            # Keep the last complete lines, and the unfinished one after them.
             rest = b"\n".join(rest.rsplit(b"\n", last + 1)[1:])
         *final, rest = rest.split(b"\n")
         lines += [self._complete(piece) for piece in final]
@@ -112,6 +113,7 @@ class Output:
         self._waiting: dict[str, deque[tuple[int, Line]]] = {name: deque() for name in STREAMS}
         """The lines of each stream that are not passed on yet, each with its place among the lines of both."""
         self._count = 0
+        """The number of lines so far on both streams, and so the place of the next one."""
 
     @property
     def is_waiting(self) -> bool:
@@ -146,5 +148,7 @@ class Output:
         return [self._pop_oldest() for _ in range(sum(map(len, self._waiting.values())))]
 
     def _pop_oldest(self) -> tuple[str, Line]:
+        """Remove the oldest waiting line of both streams; return its stream and the line."""
+        # Each item is (place, line), so this compares the places of the first lines.
         _, stream = min((waiting[0][0], stream) for stream, waiting in self._waiting.items() if waiting)
         return stream, self._waiting[stream].popleft()[1]

@@ -73,6 +73,10 @@ keeper use the same format, with the messages in `KEEPER_ORDERS` and `KEEPER_REP
 
 After an upgrade of the package, a running guard starts keepers of the new version, and fails on a field that it does
 not know. So a keeper or address holder does or reports something new only if its order asks for it.
+
+Terms in the tables: `seq` is the number of a run. A *cleanup* is the run of the follower hook, or of the stop hook,
+that undoes a ``leader`` run. A *notice* tells the peers that a lease has ended, and a *sign of life* that this host is
+still stopping its service. The *address holder* is ``zraft-floating-ip``, which wraps the user's command.
 """
 
 import json
@@ -418,13 +422,14 @@ def flaw(message: object, kinds: Kinds) -> str | None:
     if not isinstance(kind, str) or kind not in kinds:
         return f"unknown kind {str(kind)[:40]!r}"
     fields = kinds[kind]
-    if message.keys() != {"kind", *fields}:
+    if message.keys() != {"kind", *fields}:  # Some fields are missing, which may be permitted, or unknown.
         optional = {"at_ms", "holder", "programs"} if kind in DURING_A_RUN else _OPTIONAL
         if missing := fields.keys() - message.keys() - optional:
             return f"{kind} without {', '.join(sorted(missing))}"
         if unknown := message.keys() - fields.keys() - {"kind"}:
             return f"{kind} with {', '.join(sorted(unknown))[:80]}"
     wrong = [name for name, check in fields.items() if name in message and not check(message[name])]
+    # Only the node's order "run" has the field "office". For other hooks, the leader's fields must be null.
     if not wrong and "office" in fields and message["event"] != "leader":
         wrong = [name for name in _LEADER_ONLY_FIELDS if message[name] is not None]
     return f"{kind} with a wrong {', '.join(wrong)}" if wrong else None
@@ -473,6 +478,7 @@ class Writer:
 
     def put_first(self, message: Mapping[str, object]) -> None:
         """Send `message` ahead of the backlog. The reader counts on a quick answer, however much output there is."""
+        # A message that is half written must be completed first.
         start = self._backlog.index(b"\n") + 1 if self._starts_within else 0
         self._backlog[start:start] = encode(message)
         self.flush()

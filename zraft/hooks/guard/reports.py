@@ -31,7 +31,12 @@ _CLEANED = "cleaned"
 
 
 class Reporter:
-    """Sends the guard's reports to the node. Once that has died, writes them to the file `journal` for its restart."""
+    """Sends the guard's reports to the node. Once that has died, writes them to the file `journal` for its restart.
+
+    Without the node, the reports are first collected in memory, because a write may block while a hook must be ended.
+    `write_journal` writes the starts, the ends and the secrets after each turn. `write_output` writes what the hooks
+    have printed only when the guard exits.
+    """
 
     def __init__(self, writer: Writer, journal: str) -> None:
         self.life = ""
@@ -46,6 +51,7 @@ class Reporter:
         self._lines: list[bytes] = []
         """Lines not written to the journal yet."""
         self._held = HeldLines()
+        """What the hooks have printed without the node."""
         self._last_line = ""
         """The last line with any text that the active run has printed without the node."""
         self._secrets: dict[str, bytes] = {}
@@ -66,6 +72,7 @@ class Reporter:
         if report["kind"] in TIMED:
             report = {**report, "at_ms": time.time_ns() // 1_000_000}
             if report["seq"] == self._run.get("seq") and self._run["event"] != CHECK:
+                # Both calls do nothing while the node lives. "is_said" records that systemd's journal has the report.
                 self._add_to_journal(
                     self._run | report | {"last_line": self._last_line, "is_said": self._log_to_systemd(report)}
                 )
@@ -122,9 +129,10 @@ class Reporter:
             return False
         who = f"hook {self._run['event']} #{report['seq']}"
         facts = ", ".join(f"{name.replace('_', ' ')} {report[name]}" for name in _FACTS if report.get(name) is not None)
-        text = (
-            f"{who} | {report['line']}" if "line" in report else f"{who} {report['kind']}: {facts}".removesuffix(": ")
-        )
+        if "line" in report:
+            text = f"{who} | {report['line']}"
+        else:
+            text = f"{who} {report['kind']}: {facts}".removesuffix(": ")
         level = "ERROR" if report["kind"] == "failed" or report.get("exit_code") else "INFO"
         return _write_to_stderr(with_level(level, f"{level:<7} guard, without its node: {text}"))
 
@@ -164,6 +172,7 @@ class Reporter:
 
 
 def _write(path: str, data: bytes, how: int, *, is_durable: bool = False) -> None:
+    """Write a file, where `how` is O_APPEND or O_TRUNC. With `is_durable`, sync it and its directory."""
     try:
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW | how, 0o600)
         try:

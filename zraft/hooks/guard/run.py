@@ -46,6 +46,13 @@ class Run:
 
     `order` is a `run` order as in `protocol.KEEPER_ORDERS`. The run registers its pipes with `poll`, and removes them.
     Raises OSError if the process or its pipes cannot be created.
+
+    The keeper calls `readable` for each ready pipe, and then `act` and `reap`. When `reap` finds no process left, it
+    calls `finish`, which sends the last report.
+
+    `reason` is None until something ends the run: an order, the timeout, the lease's deadline, or the hook's own exit.
+    The first reason stays, except for `FINISH`, which stands for a planned stop, and which any other reason replaces.
+    After a failure of the leader hook, its other processes *linger*: they get a moment to exit before the stop signal.
     """
 
     def __init__(self, order: dict[str, Any], writer: Writer, poll: select.poll) -> None:
@@ -66,6 +73,8 @@ class Run:
         self._names_programs: bool = order.get("names_programs", False)
         self._writer = writer
         self._poll = poll
+
+        # The hook's start.
         spawned = spawn(order)
         stop_signal = order.get("stop_signal", signal.SIGTERM)
         watches_daemon = order.get("watches_daemon", False)
@@ -76,6 +85,8 @@ class Run:
         self._start_data = b""
         self._failure = b""
         """Why the hook could not be started."""
+
+        # Its output.
         self._streams = {spawned.stdout: "stdout", spawned.stderr: "stderr"}
         """Open output pipes of the hook."""
         self._output = Output(self._tree.started_ms)
@@ -83,14 +94,18 @@ class Run:
         """When the number of dropped lines may be reported next."""
         self._paused: dict[int, float] = {}
         """Output pipes that are not read now, and when they will be read again."""
+
+        # The processes that it leaves.
         self._left_at: float | None = None
         """When to report the remaining processes of an exited hook."""
         self._programs: list[str] | None = None
         """The names of those processes, as they were last reported."""
-        self._tether = spawned.tether
-        self._was_stuck = False
+        self._tether = spawned.tether  # A pipe that is open while any process is left; None for a subreaper.
+        self._was_stuck = False  # Whether a process has survived SIGKILL for a while.
         self._has_killed_leftovers = False
         """Whether SIGKILL was needed after the hook itself had exited."""
+
+        # Only if the hook is the address holder, zraft-floating-ip: the pipe on which it reports.
         self._channel = spawned.channel
         self._is_holder = spawned.channel is not None  # Whether the hook is zraft-floating-ip, the address holder.
         self._has_lost_address = False
@@ -144,7 +159,8 @@ class Run:
         """
         self._tree.kill_at(boot_ms() + grace_ms)
         if self._is_holder and reason != FINISH and self._tree.exit is None:
-            family.send(self._tree.pid, signal.SIGURG)  # No stop grace; see `zraft.floatingip.script`.
+            # This is no planned stop. SIGURG tells the address holder to give its command only the short grace period.
+            family.send(self._tree.pid, signal.SIGURG)
         if self.reason is None or self._lingers_until is not None:
             self._tree.terminate()  # Only once, because a second signal makes many workers drop their task.
         self._lingers_until = None
@@ -209,12 +225,16 @@ class Run:
             self.reason = "exit"  # So that neither the timeout nor an order changes the result.
             self._lingers_until = boot_ms() + LINGER_MS
             self._tree.kill_at(self._lingers_until + self._grace_ms)
+        # Something else has killed the hook, or it has exited before its processes.
         was_unexpected = not self._tree.is_killed and (ended.code == -signal.SIGKILL or not self._tree.is_gone)
         if self._is_holder and self.reason == FINISH and was_unexpected:  # No process renews the addresses now.
             self.end("fault", self._grace_ms)
 
     def _report_leftovers(self) -> None:
-        """Report that the hook itself has exited, after its last lines."""
+        """Report that the hook itself has exited, after its last lines.
+
+        If the order asks for the names of the remaining programs, the report is repeated whenever those change.
+        """
         self._left_at = None
         names = {}
         if self._names_programs and self.reason is None:
@@ -243,6 +263,7 @@ class Run:
             self._pass_on([("guard", Line(text, 0))])
             self._writer.put({"kind": "escaped"})
         if self._failure:
+            # The forked child has written "<exit code> <message>". NOT_NOW stands for a passing shortage.
             code, _, sentence = self._failure.decode().partition(" ")
             exit_code = None if int(code) == NOT_NOW else int(code)
             self._writer.put({"kind": "failed", "seq": self.seq, "exit_code": exit_code, "reason": sentence})
@@ -261,12 +282,13 @@ class Run:
         """Return whether a process may be left although the group of the hook is empty, or was given up."""
         if self._tether is None:
             return False
-        try:
+        try:  # The read finds the end of the pipe only if no process holds its other end any more.
             return bool(os.read(self._tether, 1)) or self._was_stuck
         except BlockingIOError:
             return True
 
     def _result(self) -> dict[str, int | None]:
+        """Return the fields of a report that say how the hook's main process has ended."""
         assert self._tree.exit is not None, "the run ended before its script"
         code = self._tree.exit.code
         return {
@@ -364,6 +386,7 @@ class Run:
         return {"kind": "output", "seq": self.seq, "stream": stream, "line": line.text, "cut": line.cut}
 
     def _drain(self, descriptor: int) -> None:
+        """Read the rest of an output pipe, up to `DRAIN_BYTES_MAX`, and close it."""
         taken = 0
         while taken < DRAIN_BYTES_MAX and (count := self._read_stream(descriptor)):
             taken += count

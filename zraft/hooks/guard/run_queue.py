@@ -95,7 +95,19 @@ Action = Start | End | SetDeadline | Skip | Finish | PutOff | Release
 
 
 class RunQueue:
-    """Runs the hooks that the node orders, one after the other."""
+    """Runs the hooks that the node orders, one after the other.
+
+    A run is first `waiting`, and then `active` until `ended` is called. When none is active, the next one is the first
+    of these that exists:
+
+    1. A cleanup that could not start or was interrupted (`_unstarted_cleanup`).
+    2. The cleanup that the guard must run by itself, because a lease has expired or the node has died.
+    3. The waiting run.
+    4. The retry of a failed cleanup, if the node orders no more runs (`_own_retry`).
+
+    In an order, ``office`` is the script lease, and ``follows`` the number of the leader hook's run that it comes
+    after.
+    """
 
     def __init__(self) -> None:
         self.leases = GuardLeases()
@@ -145,7 +157,9 @@ class RunQueue:
     @property
     def _own_retry(self) -> FailedCleanup | None:
         """The failed cleanup that the guard repeats next, because its node orders no more runs."""
-        return self.leases.failed_cleanup if self.closed and not (self.active or self._unstarted_cleanup) else None
+        if self.closed and not (self.active or self._unstarted_cleanup):
+            return self.leases.failed_cleanup
+        return None
 
     @property
     def _active_event(self) -> str | None:
@@ -184,9 +198,8 @@ class RunQueue:
         if self.waiting is not None:
             self._skip(self.waiting, "newer")
         self.waiting = order
-        self._unstarted_cleanup = (
-            None if order["event"] in CLEANERS else self._unstarted_cleanup
-        )  # One cleanup is enough.
+        # One cleanup is enough, so a new one replaces one that has not started.
+        self._unstarted_cleanup = None if order["event"] in CLEANERS else self._unstarted_cleanup
         if is_role_event and self._active_event == "leader":
             self._end("replaced")
         elif is_role_event and self.active is not None and self._notification_until is None:
@@ -250,7 +263,9 @@ class RunQueue:
         """Return the order of the cleanup still due after all hooks were killed, if any. Invalidates the queue."""
         self.leases.orphan()
         unfinished = self.active if self._active_event in CLEANERS else None
-        return self.leases.take_afterwards() if self.leases.cleanup_is_due else self._unstarted_cleanup or unfinished
+        if self.leases.cleanup_is_due:
+            return self.leases.take_afterwards()
+        return self._unstarted_cleanup or unfinished
 
     def inherit(self, order: RunOrder) -> None:
         """Queue the cleanup hook that a dead guard did not finish."""
@@ -301,6 +316,7 @@ class RunQueue:
 
     def _take_next(self, now_ms: float) -> RunOrder | None:
         if self._unstarted_cleanup is not None:  # Nothing else may start before it, even while it waits for its retry.
+            # If its retry is due, take it out and return it. Otherwise leave it in place, and return None.
             order, self._unstarted_cleanup = (
                 (self._unstarted_cleanup, None) if now_ms >= self._cleanup_retry_at else (None, self._unstarted_cleanup)
             )
@@ -315,27 +331,32 @@ class RunQueue:
         return retry.order if retry is not None and now_ms >= retry.retry_at else None
 
     def ended(self, end: RunEnd, now_ms: float) -> None:
-        """Handle the end of the active run."""
+        """Handle the end of the active run.
+
+        A cleanup that was interrupted, or could not start for a passing reason, is put off and tried again. Any other
+        run is reported as finished, and the leases learn how it has ended.
+        """
         order = self.active
         self.active = None
         self._notification_until = None
         assert order is not None, "no run is active"
-        self._interruptions += end.was_interrupted
+        self._interruptions += end.was_interrupted  # Counts 1 if it was.
         undoes_something = order["env"].get("ZRAFT_REASON") != "startup"
         may_repeat = undoes_something and end.was_interrupted and self._interruptions < INTERRUPTIONS_MAX
-        why = "it was killed, or its keeper has ended" if may_repeat else end.lacked
-        if why is not None and order["event"] in CLEANERS:  # What a leader hook has done must be undone.
+        why_put_off = "it was killed, or its keeper has ended" if may_repeat else end.lacked
+        if why_put_off is not None and order["event"] in CLEANERS:  # What a leader hook has done must be undone.
             self._unstarted_cleanup, self._cleanup_retry_at = (
                 order,
                 now_ms + CLEANUP_RETRY_MS * max(1, self._interruptions),
             )
             self.leases.failed(order["seq"])  # So the node may order it again meanwhile.
-            self._actions.append(PutOff(why))
+            self._actions.append(PutOff(why_put_off))
             return
         self._interruptions = 0
         self._actions.append(Finish())
         if end.has_escaped and order["event"] == "leader":
             self.leases.escaped(order)
+        # A leader hook without a mode has exited by itself, so it may have started a service.
         if order["office"] is not None and order["office"]["lasting"] is None and end.has_exited:
             self.leases.exited(order["seq"])
         if end.has_failed:

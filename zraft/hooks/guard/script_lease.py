@@ -62,7 +62,17 @@ class GuardLease:
 
 
 class GuardLeases:
-    """Tracks the guard's script leases: the newest one, and the cleanup and release still due for older ones."""
+    """Tracks the guard's script leases: the newest one, and the cleanup and release still due for older ones.
+
+    The fields answer two separate questions:
+
+    * Must the guard run a cleanup by itself? `_pending` is set from the start of the leader hook until a cleanup
+      starts. That cleanup is due once `_reason` is set too.
+    * May a secret be published? A lease waits in `_unpublished` until it is closed, no leader hook runs, and both
+      `_uncleaned` and `_unstopped` are empty. `over` then returns it.
+
+    In an order, ``office`` is the lease with its term and secrets, which `GuardLease` calls its `claim`.
+    """
 
     def __init__(self) -> None:
         self.current: GuardLease | None = None
@@ -70,6 +80,7 @@ class GuardLeases:
         self.published: GuardLease | None = None
         """The newest lease whose end was announced, by publishing its secret."""
         self.failed_cleanup: FailedCleanup | None = None
+        """The failed cleanup for whose retries a lease waits."""
         self._unpublished: list[GuardLease] = []
         """The leases whose end is not announced yet, oldest first. The newest run of a term stands for all of it."""
         self._uncleaned: set[int] = set()
@@ -104,6 +115,7 @@ class GuardLeases:
             ]
             self._unpublished.append(self.current)
         if self._pending is not None and self._reason is None:
+            # The hook is tried again without a cleanup in between, so the new lease takes the pending cleanup over.
             self.current.is_retry, self._pending = True, self.current
 
     def renew(self, seq: int, deadline_ms: int | None) -> GuardLease | None:
@@ -111,6 +123,7 @@ class GuardLeases:
         if self.current is None or self.current.seq != seq:
             return None
         self.current.deadline_ms = deadline_ms
+        # Without a deadline, the next leader would wait for ever, so a cleanup that was killed counts as complete.
         if deadline_ms is None and self._was_cut_short:
             self._uncleaned.clear()
         return self.current
@@ -161,6 +174,7 @@ class GuardLeases:
                 self._await_cleanup(order["seq"])
                 self._was_cut_short = False  # No cleanup has started after this run.
             if order.get("needs_clean_stop"):
+                # As in `_await_cleanup`, the oldest run and the newest one are enough.
                 self._unstopped = {min(self._unstopped, default=order["seq"]), order["seq"]}
         elif order["event"] in CLEANERS:
             self._set_pending(None)
@@ -218,11 +232,15 @@ class GuardLeases:
         """Record the end of a run as `ended` does, unless it is a failed cleanup whose retries a lease waits for."""
         if order["event"] in CLEANERS and by_itself and exit_code == 0:
             self._unstopped.clear()
-        has_failed = exit_code != 0 if by_itself else self.failed_cleanup is not None
+        if by_itself:
+            has_failed = exit_code != 0
+        else:  # A hook that was killed counts as failed only if it was the retry of a failed cleanup.
+            has_failed = self.failed_cleanup is not None
         is_awaited = self._uncleaned and self.current is not None and not self.current.open
         if not (has_failed and is_awaited and order["event"] in CLEANERS and order.get("retries")):
             self.ended(order["event"], by_itself=by_itself)
             return
+        # Keep the record of the first failure, since the limit of the wait counts from then.
         failed = self.failed_cleanup = self.failed_cleanup or FailedCleanup(order, now_ms)
         failed.order, failed.failures = order, failed.failures + 1
         failed.retry_at = now_ms + retry_delay_ms(failed.failures)
@@ -272,7 +290,10 @@ class GuardLeases:
         return bool(self._unpublished)
 
     def over(self, leader_runs: bool) -> list[GuardLease]:
-        """Return the leases that have ended since the last call, one per term, oldest first."""
+        """Return the leases that have ended since the last call, one per term, oldest first.
+
+        `leader_runs` says whether any process of a leader hook is left.
+        """
         if leader_runs or self._uncleaned or self._unstopped or any(lease.open for lease in self._unpublished):
             return []
         terms = {lease.claim["term"]: lease for lease in self._unpublished if lease.claim is not None}
@@ -280,7 +301,7 @@ class GuardLeases:
         # Without a deadline, the wait of the next leader would never end.
         if self._escaped_term in terms and terms[self._escaped_term].deadline_ms is not None:
             del terms[self._escaped_term]
-        self.published = [self.published, *terms.values()][-1]
+        self.published = [self.published, *terms.values()][-1]  # The newest of them; unchanged if there is none.
         return list(terms.values())
 
     def _set_pending(self, lease: GuardLease | None) -> None:

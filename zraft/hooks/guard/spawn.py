@@ -60,10 +60,11 @@ def spawn(order: dict[str, Any]) -> Spawned:
     if protocol.HOLDER_CHANNEL in order["env"]:
         names.append("channel")
     pipes = _pipes(len(names))
+    # The child gets the writing end of each pipe, and this process keeps the reading end.
     its_ends = {name: writing for name, (_, writing) in zip(names, pipes, strict=True)}
     pid = _fork(pipes, lambda keeper: _become_script(order, keeper, its_ends))
     _close(*its_ends.values())
-    family.follow(-pid)
+    family.follow(-pid)  # The negative pid is the process group that the hook will lead.
     return Spawned(pid, **{name: _unblocked(reading) for name, (reading, _) in zip(names, pipes, strict=True)})
 
 
@@ -116,13 +117,18 @@ def _fork(pipes: list[tuple[int, int]], become: Callable[[int], NoReturn]) -> in
 
 
 def _forget_signals() -> None:
+    """Give all signals their default actions in a forked child."""
     signal.set_wakeup_fd(-1)
     for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
         signal.signal(number, signal.SIG_DFL)
 
 
 def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) -> NoReturn:
-    """Replace this forked child by the hook. All other descriptors close on exec (PEP 446)."""
+    """Replace this forked child by the hook. All other descriptors close on exec (PEP 446).
+
+    If a step fails, the child writes ``<exit code> <message>`` to the pipe ``failure``, and exits. The variable `what`
+    always has the beginning of that message for the current step.
+    """
     failure = pipes["failure"]
     code = NOT_RUNNABLE
     what = "cannot start"
@@ -143,6 +149,7 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
             os.set_inheritable(pipes["channel"], True)
             order["env"][protocol.HOLDER_CHANNEL] = str(pipes["channel"])
         what = order["cwd"]
+        # Resolve symbolic links such as "current" now, so that a deployment cannot switch them under the run.
         snapshot = _snapshot_for(order["env"], failure)
         start = links.pinned(what, order["argv"], order["env"], snapshot)
         os.chdir(start.cwd)

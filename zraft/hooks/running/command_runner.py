@@ -61,6 +61,9 @@ class Runner:
     The command is found on PATH. It gets the descriptors, environment, signal mask and ignored signals that this
     process has inherited. Without `has_input` its standard input is empty, unless `begin` gives one. Without
     `has_terminal` it runs in another session, which Ctrl-C does not reach.
+
+    After `begin_locked`, call `supervise`, which waits for the result. After `begin`, poll this object, and call
+    `receive` until the run has ended, and then `wait`.
     """
 
     def __init__(
@@ -68,11 +71,13 @@ class Runner:
     ) -> None:
         self._grace_ms = grace_ms
         self._until_ms = 0.0
+        """The time of `boot_ms` until which the lock is certain."""
         self._is_running = False
         self._has_own_group = False
         self._has_passed_on = False
         """Whether a signal was forwarded to the command."""
         self._report = b""
+        """All that the guard has reported about the current run."""
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, nothing tells that the guard has exited.
         its_orders, orders = os.pipe()
         reports, its_reports = os.pipe()
@@ -101,16 +106,19 @@ class Runner:
     def begin(self, variables: Mapping[str, str | bytes], data: bytes | None = None) -> None:
         """Start the command without a lock, with `data` as its input. Its background processes may outlive it."""
         orders = [f"variable {(name.encode() + b'=' + os.fsencode(text)).hex()}" for name, text in variables.items()]
+        # No token ("-") and no deadline; spare the background processes, and be ready to run again.
         self._begin(*orders, *([] if data is None else [f"input {data.hex()}"]), "begin - inf spare again")
 
     def begin_locked(self, token: int, until_ms: float, *, has_own_group: bool, leftovers: Leftovers) -> None:
         """Start the command under a lock, with its fencing token. It is killed by `until_ms`, a time of `boot_ms`."""
         self._has_own_group = has_own_group
         self._until_ms = until_ms
+        # The word "group" is sent only for a command that gets a process group of its own.
         self._begin(f"begin {token} {until_ms}{' group' * has_own_group} {leftovers}")
         os.set_blocking(self._orders.fileno(), False)  # The guard reads at once; if not, the lock must not wait for it.
 
     def _begin(self, *orders: str) -> None:
+        """Send the signal mask for the command, and then these orders, in one write."""
         self._is_running = True
         self._report = b""
         self._order("\n".join([f"blocked {' '.join(f'{number:d}' for number in self._blocked)}", *orders]))
@@ -146,7 +154,7 @@ class Runner:
         A guard that misses the deadline by half of the margin is killed: it is stopped, or hangs. A stop signal also
         ends the wait for background processes. If that wait lasts, `on_long_wait` is called once.
         """
-        stop_signal = 0
+        stop_signal = 0  # The newest signal that asks this program to stop; 0 for none.
         has_reported_wait = False
         while self._guard.poll() is None:
             left_ms = self._until_ms + margin_ms / 2 - boot_ms()
@@ -154,6 +162,7 @@ class Runner:
                 self._guard.kill()
                 break
             received = signals.take((min(left_ms, _LOOK_MS) if stop_signal else left_ms) / 1_000)
+            # A signal from the terminal has reached the command already, if that shares this process group.
             if (
                 received is not None
                 and received.number != signal.SIGCHLD
@@ -164,14 +173,13 @@ class Runner:
             stop_signal = received.number if received is not None and received.number in _STOPPING else stop_signal
             if stop_signal and self._is_waiting():
                 self.end()
+            # The wait for a signal has timed out. If only background processes are left, say so, but only once.
             elif received is None and not has_reported_wait and (has_reported_wait := self._is_waiting()):
                 on_long_wait()
         result = self.wait()
-        return (
-            result._replace(how="signal", number=stop_signal)
-            if stop_signal and result.how and result.has_waited
-            else result
-        )
+        if stop_signal and result.how and result.has_waited:  # The signal has ended the background processes.
+            return result._replace(how="signal", number=stop_signal)
+        return result
 
     def _is_waiting(self) -> bool:
         """Return whether the command has succeeded, and the guard only waits for its background processes."""
@@ -189,6 +197,7 @@ class Runner:
         if not report.endswith(READY):
             self._guard.wait()
         self._is_running = False
+        # What remains is a line "group PID" if the command had its own group, and then the result, such as "exit 0".
         *groups, last = report.removesuffix(READY).replace(WAITING, "").split("\n")
         for group in (int(line.removeprefix("group ")) for line in groups):
             if not last:  # The guard was killed before it could report a result.

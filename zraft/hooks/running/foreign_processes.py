@@ -63,5 +63,5 @@ def describe_process(pid: int) -> str:
     fields = procfs.status_fields(pid)
     if not fields:
         return f"process {pid}"
-    uid = fields["Uid"].split()[1]
+    uid = fields["Uid"].split()[1]  # The effective user id, which follows the real one.
     return f"process {pid} ({one_line(fields['Name'])}, user {'root' if uid == '0' else uid})"

@@ -62,11 +62,17 @@ class GuardProcess:
     `grace_ms` is the longest time between SIGTERM and SIGKILL of any hook; `close` waits accordingly. The file `lock`
     keeps the hooks of two guards from running at once; its directory must exist. `calls` is the descriptor of a
     `zraft.system.call_record`, for `watch`.
+
+    The node sends pings and renewals of the script lease, each with a number, and the guard answers them. `silent_ms`
+    and `misses` tell from the missing answers whether the guard hangs. A guard that hangs, exits or sends an invalid
+    report is killed, and `closed` then says why. If the job's cleanup is still pending, a new guard is started just for
+    that.
     """
 
     def __init__(self, grace_ms: int, lock: Path, calls: int | None = None) -> None:
         self._grace_s = grace_ms / 1000
         self._owed = _OwedCleanup(lock)
+        """The run of the follower hook that must still undo the newest run of the job."""
         self._process = _start(lock, calls=calls)
         assert self._process.stdin is not None
         assert self._process.stdout is not None
@@ -78,6 +84,8 @@ class GuardProcess:
         self._kept: deque[GuardReport] = deque()
         """Reports that were read, and are not returned yet."""
         self._decoder = Decoder(REPORTS)
+
+        # What the guard has yet to answer.
         self._pings = 0
         """Number of the last ping."""
         self._pinged_ms: float | None = None
@@ -90,6 +98,8 @@ class GuardProcess:
         """Processes that SIGKILL has not ended."""
         self._stopping = False
         """`close` was called, so the guard is expected to exit."""
+
+        # What the node may read.
         self.pid = self._process.pid
         self.ready = False
         """The guard has reported that it works."""
@@ -143,6 +153,7 @@ class GuardProcess:
         """
         if self.closed is None and len(self._kept) < KEPT_REPORTS_MAX:
             self._read()
+        # A closed guard is not asked again, so all its reports are returned at once.
         count = len(self._kept) if count_max is None or self.closed is not None else min(count_max, len(self._kept))
         return [self._kept.popleft() for _ in range(count)]
 
@@ -246,6 +257,7 @@ class GuardProcess:
     def _receive_until_closed(
         self, timeout_s: float, deliver: Callable[[GuardReport], None], hurry: HurrySignal | None
     ) -> None:
+        """Deliver reports until the guard has exited, the time is over, or `hurry` asks. Kill a guard that hangs."""
         until = time.monotonic() + timeout_s
         silent_s = 0.0
         """How long the current ping has been unanswered, without the time in which this process was stopped."""
@@ -284,6 +296,7 @@ class GuardProcess:
                 self._pinged_ms = None
             case Renewed():
                 self.late_ms = report.late_ms
+                # The answer also stands for all renewals with lower numbers.
                 while self._unanswered and self._unanswered[0][0] <= report.n:
                     self._unanswered.popleft()
             case Stuck():
@@ -304,6 +317,7 @@ class GuardProcess:
             return
         self.closed = why
         self._process.kill()
+        # A guard that has exited with 0 has completed its work, so it does not count as dead.
         self.died_ms = time.time_ns() // 1_000_000 if self._process.wait() else None
         if self.died_ms is not None and cleans:
             try:
@@ -330,7 +344,8 @@ class _OwedCleanup:
     def ordered(self, order: Mapping[str, Any]) -> None:
         """Note an order to the guard. That of a leader hook carries its cleanup, as ``afterwards``."""
         if order.get("afterwards") is not None:
-            self._order, self._settling = order["afterwards"], {order["afterwards"]["seq"]}
+            self._order = order["afterwards"]
+            self._settling = {order["afterwards"]["seq"]}
         elif self._order is not None and order.get("event") in CLEANERS:
             self._settling.add(order["seq"])
 
@@ -348,7 +363,7 @@ class _OwedCleanup:
         """Start a new guard to run the cleanup hook, if that is still owed. This guard outlives the node."""
         if self._order is None:
             return
-        self._lacks_guard = True
+        self._lacks_guard = True  # It stays set if a step below raises, so that `try_again` repeats them.
         order = encode(self._order | {"env": self._order["env"] | {"ZRAFT_REASON": "node_died"}})
         guard = _start(self._lock, f"{self.boot_id:016x}", stdout=subprocess.DEVNULL)
         assert guard.stdin is not None
@@ -367,6 +382,7 @@ class _OwedCleanup:
 
 
 def _start(lock: Path, *more: str, stdout: int = subprocess.PIPE, calls: int | None = None) -> subprocess.Popen[bytes]:
+    """Start a guard with the lock file and `more` arguments."""
     # The guard gets its own session, so that Ctrl-C in a terminal reaches only the node, which decides what happens.
     # -S -E -s: without site-packages and PYTHON* variables the guard starts at once, and no .pth file runs in it.
     process = subprocess.Popen(  # noqa: S603 - a fixed program, run by this interpreter

@@ -83,6 +83,7 @@ def decode_of_holder(message: Mapping[str, Any]) -> HolderReport:
 
 def from_sentence(line: str) -> HolderReport | None:
     """Return the report that a holder without a channel has printed in a line, if any."""
+    # `said` returns the rest of the line after the given words, and an empty text if the line lacks them.
     if found := re.match(_NUMBER, said(STARTED, line)):
         return CommandStarted(int(found[0]))
     if found := re.match(_NUMBER, said(EXITED, line)):

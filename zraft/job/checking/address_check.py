@@ -11,9 +11,10 @@ from zraft.job.scriptenv import ScriptEnvironment
 def address_warnings(config: Config) -> Iterator[str]:
     """Yield the mistakes in those calls. The users and files of the configuration must have passed their checks."""
     scripts = Job.of(config.hooks).scripts
-    calls = {
-        event: call for event in ("leader", "follower") if event in scripts and (call := scripts[event].floating_ips)
-    }
+    calls = {}
+    for event in ("leader", "follower"):
+        if event in scripts and (call := scripts[event].floating_ips):
+            calls[event] = call
     if not calls:
         return
     from shutil import which  # noqa: PLC0415 - other clusters start faster without these

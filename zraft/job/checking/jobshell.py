@@ -42,15 +42,18 @@ def record_of(environment: Mapping[str, str], edit: JobEdit) -> JobRecord | None
     path = environment.get("PATH")
     name = _searched_program(job.line)
     directories = path.split(os.pathsep) if path and name else []
+    # The first directory of the PATH that has the job's program.
     found = next((each for each in directories if programs_named(name, each, job.cwd)), None)
-    return JobRecord(path, names, found, None if found is None else name)
+    program = None if found is None else name
+    return JobRecord(path, names, found, program)
 
 
 def _searched_program(line: str) -> str:
     """Return the first program of a command line if the shell searches it on the PATH; else an empty text."""
     from zraft.job.shellwords import simple_commands  # noqa: PLC0415 - nodes start faster without it
 
-    name = next(iter(next(simple_commands(line)).words), None)
+    first_command = next(simple_commands(line))
+    name = next(iter(first_command.words), None)
     return "" if not name or "/" in name else name
 
 
@@ -98,14 +101,18 @@ def other_program_warning(config: Config, environment: Mapping[str, str]) -> str
         return ""
     if not (name := _searched_program(job.line or "")):
         return ""
-    # The first match on the saved PATH, and that on the PATH of this start; each in a list, which may be empty.
-    runs, other = (programs_named(name, each, job.cwd or os.path.dirname(config.path))[:1] for each in (saved, path))
-    # Compare the directories, since the python of each virtual environment is a link to the same program.
-    if not other or (runs and os.path.samefile(os.path.dirname(runs[0]), os.path.dirname(other[0]))):
+    cwd = job.cwd or os.path.dirname(config.path)
+    on_saved_path = programs_named(name, saved, cwd)
+    on_this_path = programs_named(name, path, cwd)
+    if not on_this_path:
         return ""
-    what = f"the job runs {runs[0]}, from" if runs else f"{name} is not on"
+    other = on_this_path[0]
+    # Compare the directories, since the python of each virtual environment is a link to the same program.
+    if on_saved_path and os.path.samefile(os.path.dirname(on_saved_path[0]), os.path.dirname(other)):
+        return ""
+    what = f"the job runs {on_saved_path[0]}, from" if on_saved_path else f"{name} is not on"
     return (
-        f"{what} the PATH with which the job was given, although this start would find {other[0]}. To change that, give"
+        f"{what} the PATH with which the job was given, although this start would find {other}. To change that, give"
         " the job again with zraft job set -- CMD, or set PATH in its env_file"
     )
 
@@ -149,13 +156,15 @@ def node_warnings(config: Config, environment: Mapping[str, str]) -> list[str]:
     """Return what a job lacks on a node with this environment, although it may start."""
     # The preflight check reports a missing program of the project.
     substitute = "" if project_program(config) else substitute_warning(config)
-    return [*filter(None, (substitute, lost_variables_warning(config, environment)))]
+    warnings = (substitute, lost_variables_warning(config, environment))
+    return [each for each in warnings if each]
 
 
 def start_warnings(config: Config, environment: Mapping[str, str]) -> list[str]:
     """Return how a start in `environment` differs from the shell in which the job was given."""
     other = other_program_warning(config, environment)
-    return [*filter(None, (other, substitute_warning(config), lost_variables_warning(config, environment)))]
+    warnings = (other, substitute_warning(config), lost_variables_warning(config, environment))
+    return [each for each in warnings if each]
 
 
 def programs_named(name: str, path: str, cwd: str) -> list[str]:

@@ -61,7 +61,7 @@ def flaws_of(script: str, trusted: Collection[int]) -> Iterator[Flaw]:
 
 def describe(flaws: Iterable[Flaw]) -> str:
     """Return what is wrong, errors first, and one command that fixes all of it."""
-    found = sorted(dict.fromkeys(flaws), key=lambda flaw: not flaw.is_error)
+    found = sorted(dict.fromkeys(flaws), key=lambda flaw: not flaw.is_error)  # Each flaw once.
     texts = [flaw.text for flaw in found[:_NAMED_MAX]]
     if len(found) > _NAMED_MAX:
         texts.append(f"and {len(found) - _NAMED_MAX} more")
@@ -69,10 +69,10 @@ def describe(flaws: Iterable[Flaw]) -> str:
         return f"{', '.join(texts)}; {ON_READ_ONLY_MOUNT}"
     if has_no_modes(found):
         return f"{texts[0]}; {_NO_MODES}"
-    commands = [
-        f"{fix} {shlex.join(flaw.path for flaw in found if flaw.fix == fix)}"
-        for fix in dict.fromkeys(flaw.fix for flaw in found)
-    ]
+    paths_by_fix: dict[str, list[str]] = {}
+    for flaw in found:
+        paths_by_fix.setdefault(flaw.fix, []).append(flaw.path)
+    commands = [f"{fix} {shlex.join(paths)}" for fix, paths in paths_by_fix.items()]
     advice = f" ({WITHOUT_MODES}); run" if found[0].is_error else "; safer"
     return f"{', '.join(texts)}{advice}: {' && '.join(commands)}"
 
@@ -107,5 +107,6 @@ def steps_to(path: str) -> Iterator[str]:
         links += 1
         assert links <= _LINKS_MAX, f"{path} exists, but its path has more links than the kernel follows"
         target = os.readlink(step)
-        here = "/" if target.startswith("/") else here
+        if target.startswith("/"):
+            here = "/"
         rest = target.split("/") + rest

@@ -27,6 +27,7 @@ from zraft.job.shellwords import (
 from zraft.system.modes import lacks_modes
 
 _LOOK_UP = 'command -v -- "$0"'
+"""Makes the shell print what a name stands for. Only the path of a program has a slash."""
 _OPAQUE = (".", "eval", "alias", "case", "command", "type", "which", "hash", "[", "test")
 """The check stops at these commands: a later program may be found in another way, or may be missing on purpose."""
 _WITHOUT_EFFECT = (":", "cd", "date", "echo", "export", "for", "printf", "set", "sleep", "trap", "true", "umask")
@@ -46,7 +47,11 @@ def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[
             walk = _Walk(script, config)
             walk.follow(line)
             option = flags.get(event) or config.origins.get(f"hooks.{event}", f"hooks.{event}")
-            (errors if event in flags else warnings).extend(f"{option}: {each}" for each in walk.mistakes[:1])
+            first_mistake = [f"{option}: {each}" for each in walk.mistakes[:1]]
+            if event in flags:
+                errors += first_mistake
+            else:
+                warnings += first_mistake
             warnings += [f"{option}: {each}" for each in walk.doubts]
             if walk.flaws and config.hooks.check_permissions and not _is_covered_by_data_warning(walk.flaws, config):
                 warnings.append(f"{option}: {describe(walk.flaws)}")
@@ -56,6 +61,7 @@ def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[
 def _is_covered_by_data_warning(flaws: Sequence[Flaw], config: Config) -> bool:
     """Return whether the start already warns that the data is on a file system without modes, as these files are."""
     data = Path(config.storage.directory)
+    # The data directory may not exist yet, so its nearest existing ancestor is tested.
     return has_no_modes(flaws) and lacks_modes(next(filter(os.path.exists, (data, *data.parents))))
 
 
@@ -88,7 +94,9 @@ class _Walk:
         found = ScriptEnvironment.of(script, config)
         self._cwd = found.cwd or os.path.dirname(config.path) or "/"
         self._path = found.path_env["PATH"]
-        self._trusted = (0, os.geteuid(), *([found.account.uid] if found.account else []))
+        script_user = [found.account.uid] if found.account else []
+        self._trusted = (0, os.geteuid(), *script_user)
+        """The users that may own the files: root, the user of the node, and that of the script."""
         self._may_create = False
         """Whether an earlier program of the line may create the files of a later one."""
         self.mistakes: list[str] = []
@@ -115,8 +123,9 @@ class _Walk:
     def _step(self, command: SimpleCommand, line: str) -> bool:
         """Check one command; return whether the next one can be checked too."""
         words = command.words
-        # An export of a word with an unknown value may set PATH.
-        settings = [*command.assignments, *(word or "PATH=" for word in words if words[0] == "export")]
+        settings = [*command.assignments]
+        if words and words[0] == "export":
+            settings += [word or "PATH=" for word in words]  # A word with an unknown value may set PATH.
         if any(each.startswith("PATH=") for each in settings) or (words and command.end == "("):
             return False  # A word before "(" begins the definition of a function.
         if not words:
@@ -135,7 +144,9 @@ class _Walk:
             self._check_program(name, line)
         if is_interpreter(name):
             self._check_operand(name, arguments)
-        self._may_create |= command.end != "|" and (name not in _WITHOUT_EFFECT or ">" in line)
+        # The programs of a pipeline start together, so one cannot prepare a file for the next.
+        if command.end != "|" and (name not in _WITHOUT_EFFECT or ">" in line):
+            self._may_create = True
         return command.end != ")"  # A subshell may have changed the directory.
 
     def _change_directory(self, arguments: Sequence[str | None]) -> bool:
@@ -148,6 +159,7 @@ class _Walk:
         return os.path.isdir(self._cwd)
 
     def _check_program(self, name: str, line: str) -> None:
+        """Check that a program is on the PATH, or that its file can be run and is safe from other users."""
         if "/" not in name:
             if not self._is_known(name):
                 no_file = "there is no such file, and " if name == line else ""
@@ -177,7 +189,7 @@ class _Walk:
         if os.path.exists(path):
             self.flaws += flaws_of(path, self._trusted)
         elif name == "node" and not os.path.splitext(operand)[1]:
-            return  # Node tries several suffixes, and has commands of its own.
+            return  # Node.js tries several suffixes, and has commands of its own.
         elif name != "bash" or "/" in operand or not self._is_known(operand):
             self._note_missing(f"{path}: there is no such file for {name}")  # Only bash also searches the PATH.
 

@@ -41,7 +41,10 @@ def with_bundled(config: Config) -> Config:
     changed = {}
     for event, script in job.scripts.items():
         original = bundled.original_of(script.program) if event in HOOK_EVENTS else None
-        if script.command is not None and original is not None and check_script(script.program, event)[0]:
+        if script.command is None or original is None:
+            continue
+        errors, _ = check_script(script.program, event)
+        if errors:
             command = bundled.command_of(original, script.command.arguments)
             changed[event] = msgspec.structs.replace(script, command=command, as_written=None)
     return msgspec.structs.replace(config, hooks=msgspec.structs.replace(job, **changed).hooks())
@@ -66,11 +69,13 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
     scripts: list[_Script] = []
     for event, program in Job.of(config.hooks).scripts.items():
         path, *arguments = _own_program(program, config.path)
-        script = _Script(path, *_origin(config, f"hooks.{event}"), arguments=tuple(arguments))
+        option, config_path = _origin(config, f"hooks.{event}")
+        script = _Script(path, option, config_path, arguments=tuple(arguments))
         scripts.append(_check_environment(program, config, script, errors, warnings))
     script_errors, script_warnings = _check_scripts(scripts, checks_permissions=config.hooks.check_permissions)
     errors += _power_off_errors(config)
-    warnings += [] if errors else address_warnings(config)
+    if not errors:
+        warnings += address_warnings(config)
     return errors + script_errors, script_warnings + warnings
 
 
@@ -89,7 +94,10 @@ def _power_off_errors(config: Config) -> list[str]:
 
 
 def _lost_project(config: Config) -> str:
-    """Return the error for scripts whose paths lead into a project that cannot be found; empty if there are none."""
+    """Return the error for scripts whose paths lead into a project that cannot be found; empty if there are none.
+
+    The loader marks such a path with the prefix `LOST`.
+    """
     fixes = []
     for event, script in Job.of(config.hooks).scripts.items():
         if any(path and path.startswith(LOST) for path in (script.program, script.cwd)):
@@ -124,7 +132,10 @@ def _origin(config: Config, option: str) -> tuple[str, str]:
 def _check_environment(
     program: Hook | Check, config: Config, script: _Script, errors: list[str], warnings: list[str]
 ) -> _Script:
-    """Check a script's user, directory and variables; return the script with that user as a trusted owner."""
+    """Check a script's user, directory and variables; return the script with that user as a trusted owner.
+
+    What is wrong is appended to `errors` and `warnings`.
+    """
     option = script.option
     where = f" (in {script.config_path})" if script.config_path else ""
     account = None
@@ -145,6 +156,7 @@ def _check_environment(
         )
     if account is None:
         return script
+    # The script's user must reach both the script and its working directory.
     for path, other_fix in ((script.path, "move the script"), (cwd or "/", "set cwd to another directory")):
         for step in account.obstacles(path):
             is_private = step == os.path.dirname(config_path)  # `zraft cluster up` would close it again.
@@ -177,6 +189,7 @@ def _unexpanded_path_warnings(program: Hook | Check, found: ScriptEnvironment) -
 
 
 def _calls_zraft(script: _Script) -> bool:
+    """Return whether the script's file, or one of its arguments, runs a zraft command without ``--config``."""
     if not (os.path.isfile(script.path) and os.access(script.path, os.R_OK)):
         return False
     with open(script.path, "rb") as file:
@@ -203,14 +216,20 @@ def _check_scripts(scripts: list[_Script], *, checks_permissions: bool) -> tuple
     for script in scripts:
         found = _flaws(script) if checks_permissions else []
         error = _command_line_error(script) or start_error(script.path)
+        # If permissions must be fixed anyway, a missing execute right goes into the same command.
         if error is not None and found and not os.access(script.path, os.X_OK, effective_ids=True):
             found.append(Flaw(f"{script.path} is not executable", script.path, MAKE_EXECUTABLE))
         elif error is not None:
             errors.append(f"{_named([script])}: {error}")
         flaws += found
-        flawed += [script] if found else []
-    lines = [f"{_named(flawed)}: {describe(flaws)}"] if flaws else []
-    return (errors + lines, []) if any(flaw.is_error for flaw in flaws) else (errors, lines)
+        if found:
+            flawed.append(script)
+    if not flaws:
+        return errors, []
+    line = f"{_named(flawed)}: {describe(flaws)}"
+    if any(flaw.is_error for flaw in flaws):
+        return [*errors, line], []
+    return errors, [line]
 
 
 def _flaws(script: _Script) -> list[Flaw]:
@@ -224,7 +243,7 @@ def _flaws(script: _Script) -> list[Flaw]:
 
 def _named(scripts: list[_Script]) -> str:
     """Format scripts for a message, with their options and their configuration file."""
-    file = max(script.config_path for script in scripts)
+    file = max(script.config_path for script in scripts)  # Each has the same file, or an empty text.
     return ", ".join(f"{script.option}: {script.path}" for script in scripts) + (f" (in {file})" if file else "")
 
 
@@ -236,6 +255,7 @@ def _command_line_error(script: _Script) -> str | None:
 
     base = os.path.dirname(script.config_path) or os.getcwd()
     written = script.path.removeprefix(base.rstrip("/") + "/")
+    # It looks like a command if it has a blank, or is a bare name that has arguments or is on the PATH.
     if " " not in written and ("/" in written or not (script.arguments or which(written))):
         return None
     base = _directory_of_job([*written.split(), *script.arguments], base)
@@ -257,8 +277,11 @@ def _directory_of_job(words: list[str], base: str) -> str:
     """
     here = os.getcwd()
     files = [word for word in words if not os.path.isabs(word)]
-    found = (at for at in (base, here, os.path.dirname(base)) if any(os.path.isfile(f"{at}/{each}") for each in files))
-    return next(found, here if here == os.path.dirname(base) else base)
+    parent = os.path.dirname(base)
+    for directory in (base, here, parent):
+        if any(os.path.isfile(f"{directory}/{each}") for each in files):
+            return directory
+    return here if here == parent else base
 
 
 def start_error(path: str, *, through_shell: bool = False) -> str | None:
@@ -291,10 +314,11 @@ def _interpreter_error(path: str) -> str | None:
             return "begins with a byte order mark, so its first line is not read; save it as UTF-8 without one"
         return None if b"\0" in start else _NO_INTERPRETER
     # Only blanks and tabs separate words. A carriage return is part of the interpreter's name.
-    words = start[2:].split(b"\n")[0].replace(b"\t", b" ").strip(b" ").split(b" ")
+    first_line, _, _ = start.partition(b"\n")
+    words = first_line.removeprefix(b"#!").replace(b"\t", b" ").strip(b" ").split(b" ")
     interpreter = os.fsdecode(words[0])
     exists = bool(interpreter) and os.access(interpreter, os.X_OK, effective_ids=True)
-    if start.split(b"\n")[0].endswith(b"\r") and not (exists and _ignores_return(interpreter, words[1:])):
+    if first_line.endswith(b"\r") and not (exists and _ignores_return(interpreter, words[1:])):
         what = "last word of its first line" if exists else "interpreter's name"
         return f"has Windows line endings, which become part of the {what}; run: sed -i 's/\\r$//' {shlex.quote(path)}"
     if exists:

@@ -26,6 +26,7 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
         inherited_from = "inherited from this environment" if script.inherit_env else ""
         if script.inherit_env and JobRecord.of(config).path is not None:
             inherited_from += ", with the saved PATH"
+        # Where the variables come from, each overriding the ones before it. Sources that are not used are left out.
         sources = ", then ".join(filter(None, (inherited_from, script.env_file, "env" if script.env else None)))
         variables = f"; variables: {sources}" if sources else ""
         mode = f"; mode: {mode_of(script) or 'not given'}" if event == "leader" else ""

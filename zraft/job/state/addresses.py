@@ -21,15 +21,21 @@ def holders(statuses: Iterable[Status | None]) -> dict[str, list[NodeId]]:
     found: dict[str, list[NodeId]] = {}
     for status in filter(None, statuses):
         for each in status.floating_ips or ():
-            found.setdefault(each.address, []).extend([status.node] if each.is_here else [])
+            nodes = found.setdefault(each.address, [])
+            if each.is_here:
+                nodes.append(status.node)
     return found
 
 
 def describe(statuses: Iterable[Status | None]) -> list[str]:
     """Return a line for each floating IP that says where it is. Addresses on the same node share a line."""
     known = [*filter(None, statuses)]
-    older = [each.node for each in known if each.floating_ips is None and each.leader == each.node]
-    nowhere = f"an unknown node: the leader {older[0]} is too old to tell" if older else "no node that answers"
+    # A node of an old version does not report its addresses at all.
+    old_leaders = [each.node for each in known if each.floating_ips is None and each.leader == each.node]
+    if old_leaders:
+        nowhere = f"an unknown node: the leader {old_leaders[0]} is too old to tell"
+    else:
+        nowhere = "no node that answers"
     by_place: dict[str, list[str]] = {}
     for address, nodes in holders(known).items():
         by_place.setdefault(" and ".join(nodes) or nowhere, []).append(address)
@@ -49,6 +55,7 @@ def not_configured(leader: Status, voters: Iterable[Status]) -> str:
     """Return a floating IP that another voter would hold, and the leader does not know; else an empty text."""
     if leader.floating_ips is None:
         return ""
+    # The keys of `holders` are all addresses that these nodes are configured for. Priority 0 is a tie-breaker.
     wanted = holders(each for each in voters if each.condition is not None and each.condition.priority)
     return min(wanted.keys() - holders([leader]).keys(), default="")
 

@@ -1,4 +1,7 @@
-"""Puts a planned stop, during which the job finishes its work, into words."""
+"""Puts a planned stop, during which the job finishes its work, into words.
+
+The `told` of a run is the node's own report of it.
+"""
 
 from zraft.job.state.runs import Run
 from zraft.raft.types import NodeId

@@ -6,6 +6,10 @@
 The state has a `Phase`, which says what the job does, and at most one `Fault`: the first that one of the rules at the
 end of this file finds. The *holder* is the node that has the script lease. A *pause* is ``zraft hooks pause``, during
 which the job stays on its node whichever node leads.
+
+A `Run` is the newest run of the job on one node, and its `told` is the node's own report of that run. A `Condition` is
+what a node reports of its fitness; the priority 0 makes it a *tie-breaker*, which never runs the job. A job is
+*finishing* while it completes its work for a planned stop.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -171,9 +175,10 @@ class Facts(NamedTuple):
     @property
     def finishing_run(self) -> Run | None:
         """The run that is finishing for a planned stop. In a pause, its node need not lead."""
-        return next(
-            (run for run in self.runs.values() if run.told.finishing and run.told.term >= self.lease.term), None
-        )
+        for run in self.runs.values():
+            if run.told.finishing and run.told.term >= self.lease.term:
+                return run
+        return None
 
 
 class JobState(NamedTuple):
@@ -201,9 +206,10 @@ class JobState(NamedTuple):
     @property
     def severity(self) -> Severity | None:
         """How bad `fault` is. A job that finishes within the time of an ordinary handover is no problem."""
-        finishing = self.run.told.finishing if self.run and self.cause is Cause.FINISHING else None
-        if finishing is not None and finishing.elapsed_ms < START_WITHIN_MS:
-            return None
+        if self.run and self.cause is Cause.FINISHING:
+            finishing = self.run.told.finishing
+            if finishing is not None and finishing.elapsed_ms < START_WITHIN_MS:
+                return None
         return None if self.fault is None else _EFFECTS[self.fault.cause].severity
 
     @property
@@ -237,6 +243,7 @@ def job_among(nodes: VoterCount) -> JobState:
         return JobState(phase, None, fault, None, facts)
     if run is not None and (phase is not Phase.WAITING or run.told.finishing):
         return JobState(phase, run, fault, run.told.ago_ms, facts)
+    # No run is to be shown, so the time is that of the longest outage that a voter has seen.
     outages_ms = [each.outage.lasted_ms for each in facts.voters if each.outage and facts.leader]
     return JobState(phase, None, fault, max(outages_ms, default=None), facts)
 
@@ -246,7 +253,7 @@ def _facts(nodes: VoterCount) -> Facts:
     voters = [nodes.known[name] for name in nodes.answering]
     leader = leading(nodes.known)
     best_informed = leader or max(known, key=lambda each: each.last_applied, default=None)
-    lease = None if best_informed is None else best_informed.office
+    lease = None if best_informed is None else best_informed.office  # A status has the script lease under this name.
     last_node = newest_summary(known).node
     return Facts(
         nodes=nodes,
@@ -270,6 +277,7 @@ def _current_run(facts: Facts) -> Run | None:
 
 
 def _phase(facts: Facts, run: Run | None, fault: Fault | None) -> Phase:
+    """Return the phase that the fault implies, or else the one that the readiness of the run implies."""
     if not facts.has_job:
         sees_only_tie_breakers = all(each.condition and not each.condition.priority for each in facts.voters)
         return Phase.UNKNOWN if sees_only_tie_breakers and facts.leader is None else Phase.NONE
@@ -290,7 +298,9 @@ def _worst_fault(facts: Facts, run: Run | None) -> Fault | None:
     """Return the first fault that the rules for the current situation find."""
     finishing = Fault(Cause.FINISHING, run.node) if run is not None and run.told.finishing else None
     if facts.leader is None:
-        return Fault(Cause.NO_LEADER) if facts.has_job and run is None else finishing
+        if facts.has_job and run is None:
+            return Fault(Cause.NO_LEADER)
+        return finishing
     rules: list[Rule]
     if finishing is not None:
         rules = [_failed_holder, _crash_loop, _stuck_cleanup]
@@ -299,7 +309,11 @@ def _worst_fault(facts: Facts, run: Run | None) -> Fault | None:
     else:
         rules = [_blocked_takeover, _failed_run, _failed_holder, _no_fit_node, _crash_loop, _stuck_cleanup]
         rules += [_ill_equipped_leader, _daemon_loop, _overdue_start, _leftovers, _no_standby]
-    return next((fault for rule in rules if (fault := rule(facts, facts.leader)) is not None), finishing)
+    for rule in rules:
+        fault = rule(facts, facts.leader)
+        if fault is not None:
+            return fault
+    return finishing
 
 
 def _blocked_takeover(facts: Facts, leader: Status) -> Fault | None:
@@ -319,6 +333,7 @@ def _failed_run(facts: Facts, leader: Status) -> Fault | None:
     if newest is None or newest.state is not RunState.FAILED:
         return None
     leaders_run = facts.runs.get(leader.node)
+    # The leader's own run has failed too, and it is in its backoff, or cannot try again.
     must_wait = (
         leaders_run is not None
         and leaders_run.state is RunState.FAILED
@@ -333,9 +348,10 @@ def _failed_run(facts: Facts, leader: Status) -> Fault | None:
 
 def _failed_holder(facts: Facts, leader: Status) -> Fault | None:
     """Find addresses or a check that fail on the node that has the job."""
+    last_term = leader.term - 1
     # A `check_failed_term` of 0 means that the check has not failed.
     failed_in_last_term = tuple(
-        name for name, each in facts.conditions.items() if each.check_failed_term == leader.term - 1 > 0
+        name for name, each in facts.conditions.items() if last_term > 0 and each.check_failed_term == last_term
     )
     for name, each in facts.conditions.items():
         run = facts.runs.get(name)
@@ -344,6 +360,7 @@ def _failed_holder(facts: Facts, leader: Status) -> Fault | None:
         if is_service_down(facts.nodes.known[name]):
             return Fault(Cause.CHECK_FAILS, name)
         has_taken_over = run is not None and run.told.term == leader.term and run.told.has_been_ready
+        # "Unproven" means that the check has not passed since the job has started here.
         if each.is_holder and each.is_unproven and failed_in_last_term and not has_taken_over:
             return Fault(Cause.CHECK_NOT_RECOVERED, name, failed_in_last_term)
     return None
@@ -382,11 +399,12 @@ def _down_in_pause(facts: Facts, leader: Status) -> Fault | None:
 def has_fit_node(facts: Facts) -> bool:
     """Return whether any node may keep the job, or start it."""
     for name in facts.nodes.up:
-        if (each := facts.conditions.get(name)) is None:
+        if (each := facts.conditions.get(name)) is None:  # It reports no condition, so nothing speaks against it.
             return True
         run = facts.runs.get(name)
         needs_new_run = run is not None and (run.has_finished or run.told.finishing is not None)
         keeps_job = each.is_holder and not needs_new_run
+        # A node above BARRED leads if no better one does. A check that has not run yet is not held against it.
         is_able = keeps_job or rank_of(replace(each, is_unchecked=False)) > Rank.BARRED
         if is_able and (each.has_script or not facts.has_job):
             return True
@@ -394,12 +412,14 @@ def has_fit_node(facts: Facts) -> bool:
 
 
 def _no_fit_node(facts: Facts, leader: Status) -> Fault | None:
+    """Find that no node may run the job. A node that is down may have one, even if the others do not."""
     if has_fit_node(facts):
         return None
     return Fault(Cause.NO_FIT_NODE) if facts.nodes.down or facts.has_job else None
 
 
 def _crash_loop(facts: Facts, leader: Status) -> Fault | None:
+    """Find that several short runs in a row have failed. The fault names the node of the newest failure."""
     if not facts.crashes.is_loop or not any(map(has_job, facts.voters)):
         return None
     failed = [run for run in facts.runs_of_voters if run.readiness is Readiness.FAILED]
@@ -423,6 +443,7 @@ def _ill_equipped_leader(facts: Facts, leader: Status) -> Fault | None:
 
 
 def _daemon_loop(facts: Facts, leader: Status) -> Fault | None:
+    """Find that the current run keeps exiting with 0 and leaving processes."""
     run = _current_run(facts)
     return Fault(Cause.DAEMON_LOOP, run.node) if run is not None and run.told.is_in_daemon_loop else None
 
@@ -450,8 +471,9 @@ def _leftovers(facts: Facts, leader: Status) -> Fault | None:
 
 def _no_standby(facts: Facts, leader: Status) -> Fault | None:
     """Find that other voters could run a job, but that none of them has one. A voter that is down may have it."""
-    never = {name for name, each in facts.conditions.items() if rank_of(each) is Rank.NEVER}
-    others = [each for each in facts.voters if each.node != leader.node and each.node not in never]
+    # Tie-breakers and drained nodes never lead.
+    never_lead = {name for name, each in facts.conditions.items() if rank_of(each) is Rank.NEVER}
+    others = [each for each in facts.voters if each.node != leader.node and each.node not in never_lead]
     if others and not facts.nodes.down and all(lacks_job_of(each, leader) for each in others):
         return Fault(Cause.NO_STANDBY, leader.node, tuple(each.node for each in others))
     return None

@@ -2,6 +2,10 @@
 
 `explain` has one case for each `Cause`. In `Fault`, `node` is where the fault is, and `others` are further nodes that
 it concerns. A node's `Condition` is what it reports of its own fitness.
+
+The `told` of a run is the node's own report of it. A node `is_holder` while it has the script lease. `holder_words` is
+about the node that had it last, and for whose power-off a leader waits. `for_display` puts a text that a node has sent
+into the manual's words.
 """
 
 import math
@@ -42,12 +46,14 @@ class Words(NamedTuple):
     @property
     def line(self) -> str:
         """Text and advice in one line."""
-        return ". ".join(filter(None, (self.text, *(each.removesuffix(".") for each in self.advice))))
+        parts = [self.text, *(each.removesuffix(".") for each in self.advice)]
+        return ". ".join(part for part in parts if part)
 
     @property
     def statements(self) -> tuple[str, ...]:
         """The advice, with the text as a sentence at the start of its first statement."""
-        first, *others = [*filter(None, self.advice)] or [""]
+        advice = [each for each in self.advice if each]
+        first, *others = advice or [""]
         return (f"{sentence(self.text)} {first}".rstrip(), *others)
 
 
@@ -80,8 +86,9 @@ def handover(facts: Facts) -> Words:
     if power_off := holder_words.wait_text(leader, facts.lease.power_off):
         return Words("the job may be down", (power_off,))
     if earlier := _EARLIER_RUN.match(waits_for):
-        within = spoken(math.ceil(float(earlier[2])))
-        takeover = f"{leader} starts it within {within}, when it is certain to have stopped on {earlier[1]}."
+        last_node, seconds = earlier.groups()
+        within = spoken(math.ceil(float(seconds)))
+        takeover = f"{leader} starts it within {within}, when it is certain to have stopped on {last_node}."
         return Words("the job may be down", (takeover,))
     return Words("the job is not running", (f"{leader} waits for {for_display(waits_for) or 'its start'}.",))
 
@@ -124,7 +131,8 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
         case Cause.FINISHING:
             return _finishing(facts)
         case Cause.NO_LEADER:
-            return Words(f"the job is not running{' on any reachable node' if facts.nodes.down else ''}")
+            where = " on any reachable node" if facts.nodes.down else ""
+            return Words(f"the job is not running{where}")
         case Cause.LEADER_LACKS_JOB:
             text = f"the job is not running, since the leader {node} has none"
             return Words(text, (f"It is configured on {others}. Run: zraft help leader-scripts",))
@@ -164,9 +172,8 @@ def _blocked_takeover(fault: Fault, facts: Facts) -> Words:
         return Words("the job is not running", holder_words.failed_power_off_advice(facts.leader.node, holder))
     condition = facts.conditions.get(holder.node)
     text = f"the job cannot start, since the follower hook failed on {holder.node}: {for_display(holder.failure)}"
-    may_run, *ways_out = holder_words.failed_stop_advice(
-        facts.leader.node, holder, condition.to_repair if condition else ""
-    )
+    to_repair = condition.to_repair if condition else ""
+    may_run, *ways_out = holder_words.failed_stop_advice(facts.leader.node, holder, to_repair)
     return Words(text, (may_run, _follower_output(holder.node, facts), *ways_out))
 
 
@@ -216,7 +223,9 @@ def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
 def _failed_run(fault: Fault, facts: Facts) -> Words:
     assert facts.leader is not None, "only a cluster with a leader has this fault"
     newest = facts.runs[fault.node].told
-    where = "every node" if len(fault.others) == len(facts.nodes.voters.names) > 1 else listed(fault.others)
+    voter_count = len(facts.nodes.voters.names)
+    is_everywhere = voter_count > 1 and len(fault.others) == voter_count
+    where = "every node" if is_everywhere else listed(fault.others)
     waits_ms = [run.told.retry_ms for run in facts.runs_of_voters if run.told.retry_ms is not None]
     next_try = ""
     how_to_skip_wait = ""
@@ -224,12 +233,16 @@ def _failed_run(fault: Fault, facts: Facts) -> Words:
         next_try = f" Next try in {spoken(math.ceil(min(waits_ms) / 1_000))}."
         if min(waits_ms) > _LONG_BACKOFF_MS:
             how_to_skip_wait = "After a repair, you need not wait for the next try. Run: zraft job restart"
-    why = newest.output and LAST_OUTPUT + newest.output
+    why = LAST_OUTPUT + newest.output if newest.output else ""
     if broken := [name for name in fault.others if facts.runs[name].is_broken]:
-        why = f"It cannot be run on {listed(broken)}. Repair it, then restart the {'nodes' if broken[1:] else 'node'}."
-    drained = [f"{name} is drained. Run: zraft member undrain {name}" for name in facts.leader.drained[:1]]
+        nodes = "nodes" if len(broken) > 1 else "node"
+        why = f"It cannot be run on {listed(broken)}. Repair it, then restart the {nodes}."
+    next_step = "Run: zraft job logs"
+    if facts.leader.drained:
+        drained = facts.leader.drained[0]
+        next_step = f"{drained} is drained. Run: zraft member undrain {drained}"
     text = f"the job fails on {where}: {for_display(newest.ending)}"
-    advice = (why, sentence(for_display(newest.advice)), *(drained or ["Run: zraft job logs"]), how_to_skip_wait)
+    advice = (why, sentence(for_display(newest.advice)), next_step, how_to_skip_wait)
     return Words(text, advice, next_try)
 
 
@@ -281,11 +294,10 @@ def _how_to_get_a_node(facts: Facts) -> str:
 def _crash_loop(node: NodeId, facts: Facts) -> Words:
     why: tuple[str, ...] = ()
     if (last := facts.runs.get(node)) is not None:
-        why = (
-            last.why_not_ready and f"Last failure on {node}: {for_display(last.why_not_ready)}.",
-            last.told.output and LAST_OUTPUT + last.told.output,
-            sentence(for_display(last.told.advice)) or _daemon_advice(node, facts),
-        )
+        failure = f"Last failure on {node}: {for_display(last.why_not_ready)}." if last.why_not_ready else ""
+        output = LAST_OUTPUT + last.told.output if last.told.output else ""
+        advice = sentence(for_display(last.told.advice)) or _daemon_advice(node, facts)
+        why = (failure, output, advice)
     ends = f"This clears once a run succeeds, or stays up for {math.ceil(facts.crashes.outlasted_ms / 1_000)} s."
     count = f" {facts.crashes.count} runs in a row failed."
     return Words("the job is in a crash loop", (*why, f"{ends} Run: zraft job history"), count)
@@ -295,7 +307,8 @@ def _slow_start(node: NodeId, facts: Facts) -> Words:
     is_starting = node in facts.conditions and facts.conditions[node].is_starting
     why = for_display(facts.runs[node].why_not_ready)
     patience = "Failures do not count within --start-period." if is_starting else ""
-    return Words(": ".join(filter(None, (f"the job is not ready on {node}", why))), (patience,))
+    reason = f": {why}" if why else ""
+    return Words(f"the job is not ready on {node}{reason}", (patience,))
 
 
 def _why_others_cannot(facts: Facts, but: NodeId = "") -> tuple[str, ...]:

@@ -46,10 +46,12 @@ def reason_of(job: JobState) -> str:
 
 
 def _reason(fault: Fault, facts: Facts) -> str:
+    """Fill in the template for a fault. `own` is the condition that the node of the fault reports."""
     own = conditions_of(facts.nodes.known.values()).get(fault.node)
     run = facts.runs.get(fault.node)
     others = " ".join(fault.others)
-    is_everywhere = len(fault.others) == len(facts.nodes.voters.names) > 1
+    voter_count = len(facts.nodes.voters.names)
+    is_everywhere = voter_count > 1 and len(fault.others) == voter_count
     is_earlier_release = fault.cause is Cause.CLEANUP_STUCK and own is not None and own.is_holder
     template = _EARLIER_RELEASE if is_earlier_release else _REASONS[fault.cause]
     return template.format(

@@ -1,6 +1,8 @@
 """Turns what one node reports of its job into typed facts, for `jobstate`.
 
 Older nodes leave fields out, and some facts travel as text. Both are dealt with here, so that no other code has to.
+
+A node's report of its newest run is `Status.script`, which is called `told` here.
 """
 
 from collections.abc import Iterable
@@ -47,7 +49,7 @@ def run_of(status: Status) -> Run | None:
     told = status.script
     if told is None:
         return None
-    state = _STATES.get(told.state, RunState.ENDED)
+    state = _STATES.get(told.state, RunState.ENDED)  # A state that this version does not know counts as ended.
     readiness, why = _readiness(status, told, state)
     is_broken = told.is_broken
     if is_broken is None:  # Up to 0.10.
@@ -115,15 +117,15 @@ def _readiness(status: Status, told: ScriptRun, state: RunState) -> tuple[Readin
     if state is RunState.FAILED:
         return Readiness.FAILED, told.ending
     condition = status.condition
-    if state is RunState.ENDED or not (condition.is_holder if condition else told.term >= status.term):
+    has_lease = condition.is_holder if condition else told.term >= status.term
+    if state is RunState.ENDED or not has_lease:
         return None, ""
+    failure = f"its health check fails: {condition.check_failure}" if condition and is_service_down(status) else ""
     return readiness_of(
         Evidence(
             told.ago_ms,
             has_succeeded=state is RunState.DONE,
-            failure=f"its health check fails: {condition.check_failure}"
-            if condition and is_service_down(status)
-            else "",
+            failure=failure,
             awaits_check=bool(condition and condition.is_unproven),
             lacks_address=not all(each.is_here for each in status.floating_ips or ()),
         )

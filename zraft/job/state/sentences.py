@@ -12,7 +12,8 @@ _BETWEEN = ".  "
 
 def joined(*parts: str) -> str:
     """Return the statements as one text, without the empty ones."""
-    *first, last = [*filter(None, parts)] or [""]
+    statements = [part for part in parts if part]
+    *first, last = statements or [""]
     return _BETWEEN.join([*(part.removesuffix(".") for part in first), last])
 
 
@@ -23,7 +24,9 @@ def capitalized(text: str) -> str:
 
 def sentence(clause: str) -> str:
     """Return a clause as a sentence; empty for an empty one. It must not begin with the name of a node."""
-    return clause and f"{capitalized(clause).removesuffix('.')}."
+    if not clause:
+        return clause
+    return f"{capitalized(clause).removesuffix('.')}."
 
 
 def listed(names: Iterable[str], conjunction: str = "and") -> str:

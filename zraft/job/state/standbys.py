@@ -2,6 +2,10 @@
 
 Each node reports a `Condition`, which `zraft.wire.fitness` turns into a rank. The *holder* is the node that has the
 script lease, and so the job.
+
+A node whose rank is ``NEVER`` does not lead: it is drained, or is a *tie-breaker* with priority 0. One above ``BARRED``
+leads if no better one does. A *failback* moves leadership back to a node with a higher priority; a node on *probation*
+gets none, since it has lost the job by its own fault. `nodes.spare` is how many more voters may fail.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -41,13 +45,11 @@ def held_back(nodes: VoterCount, leader: Status) -> str:
     """Return which preferred node gets no failback, since it is on probation; empty if there is none."""
     voters = conditions_of(nodes.known[name] for name in nodes.answering)
     of_leader = voters.get(leader.node)
-    for name, each in voters.items() if leader.fails_back else ():
-        if (
-            of_leader is not None
-            and each.priority > of_leader.priority
-            and not each.is_drained
-            and (why := why_no_failback(each))
-        ):
+    if not leader.fails_back or of_leader is None:
+        return ""
+    for name, each in voters.items():
+        is_preferred = each.priority > of_leader.priority and not each.is_drained
+        if is_preferred and (why := why_no_failback(each)):
             return f"{name} gets no failback: {for_display(why)}. Repair it first. Run: zraft leader --transfer {name}"
     return ""
 
@@ -88,10 +90,10 @@ def unfit_nodes(nodes: VoterCount, leader: Status) -> list[str]:
     for name, fault in troubles_of(nodes.known[name] for name in nodes.answering).items():
         if fault:
             names_by_fault.setdefault(fault, []).append(name)
-    found = [
-        f"{first} is unfit: {for_display(fault)}" + (f" (also {listed(others)})." if others else ".")
-        for fault, (first, *others) in names_by_fault.items()
-    ]
+    found = []
+    for fault, (first, *others) in names_by_fault.items():
+        also = f" (also {listed(others)})" if others else ""
+        found.append(f"{first} is unfit: {for_display(fault)}{also}.")
     of_leader = voters.get(leader.node)
     if of_leader is not None and _fails_only_on_standbys(of_leader, voters.values()):
         found.append("Either a copy of the service runs on a standby, or the check can pass only beside the job.")
@@ -122,6 +124,7 @@ def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -
     if status is None or leader not in conditions:
         return ""
     of_leader = conditions[leader]
+    # `has_script` is a boolean, so ">" means that the other node has a job and the leader has none.
     if any(each.has_script > of_leader.has_script and rank_of(each) > Rank.BARRED for each in conditions.values()):
         return f"{leader} has no job, so leadership returns to a node that has one"
     if of_leader.has_addresses is False and any(
@@ -182,14 +185,18 @@ def standbys_of(nodes: VoterCount, holder: NodeId | None, *, is_paused: bool) ->
         if_fit = Takeover.NO_MAJORITY
     elif is_paused:
         if_fit = Takeover.PAUSED
-    elif nodes.voters.spare([name for name in nodes.up if name != holder]) < 0:
+    elif nodes.voters.spare([name for name in nodes.up if name != holder]) < 0:  # No majority without the holder.
         if_fit = Takeover.NEEDS_HOLDER
     else:
         if_fit = Takeover.ABLE
-    return [
-        Standby(name, Takeover.HOLDER) if name == holder else next(_obstacles(name, nodes), Standby(name, if_fit))
-        for name in (*nodes.voters.names, *nodes.voters.learners)
-    ]
+    standbys = []
+    for name in (*nodes.voters.names, *nodes.voters.learners):
+        if name == holder:
+            standbys.append(Standby(name, Takeover.HOLDER))
+        else:
+            # The first obstacle counts. Without any, the state of the cluster decides.
+            standbys.append(next(_obstacles(name, nodes), Standby(name, if_fit)))
+    return standbys
 
 
 def _obstacles(name: NodeId, nodes: VoterCount) -> Iterator[Standby]:
