@@ -15,6 +15,7 @@ from zraft.hooks.deciding.start_stop import StartStopWatch
 from zraft.hooks.programs import hook_settings
 from zraft.job import bundled
 from zraft.job.checking.startcheck import check_hooks
+from zraft.wire.event_types import HookEvent
 
 NODES = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"
 
@@ -155,3 +156,11 @@ def test_interrupted_start_script_is_reported_from_its_first_run(tmp_path: Path,
     watch = StartStopWatch(hook_settings(load(tmp_path, hooks), "n1", {}))
     logged = watch.observe(hook_event("killed", hook="/a"), 0, leads=False)
     assert logged == watch.warning(0) and ("mode: oneshot" in logged) == warns
+
+
+def test_cleanup_that_still_runs_is_reported_once_it_outlasts_the_wait() -> None:
+    watch = StartStopWatch(hook_settings(load(bundled.DIRECTORY, "leader: /a, follower: /b"), "n1", {}))
+    watch.observe(HookEvent(hook="/a", seq=1, event="leader", term=1, state="ended"), 0, leads=True)
+    watch.observe(HookEvent(hook="/b", seq=2, event="follower", term=1, state="started"), 0, leads=False)
+    assert not watch.warning(1_000)
+    assert "the follower script has taken longer" in watch.warning(60_000)
