@@ -13,6 +13,68 @@ PARALLEL = "parallel assignment"
 NESTED = "nested conditional expression"
 MULTIPLIED = "multiplication by a condition"
 _CONDITION = re.compile(r"_?(is|has|may|can|was|are|must|needs|with)_\w+|bool|any|all")
+EXCEPTIONS = {
+    "Another thread, a signal handler or an interrupt could see the assignment half done.": """
+        client.leases:Loss.follow
+        client.patterns.mirror:Mirror._begin
+        client.patterns.runs:ThreadRun._start
+        client.patterns.singleton:Singleton._start_work
+        client.transport.connection:Connection._admit
+        client.transport.session:ClientSession.restart
+        client.watches:Backlog.add
+        client.watches:Backlog.remove
+        client.watching.watch_check:ClusterCheck.advance
+        contrib.apscheduler:_SharedScheduler.attach
+        contrib.rounds:Rounds.begin
+        discovery.resolver:Resolver.look
+        keys:Keyring.read_again
+        monitor.log_feed:LogFeed.want
+        node.reporting.log_sinks:attach
+    """,
+    "Data or the job depends on this code, and scripts/compare cannot prove that the plain form does the same.": """
+        client.patterns.mirror:Mirror._follow
+        client.patterns.other_work:leaving
+        hooks.guard.keeper_process:ActiveRun._handle_report
+        hooks.guard.run_queue:RunQueue.ended
+        hooks.guard.script_lease:GuardLeases.begin
+        hooks.guard.script_lease:GuardLeases.finished
+        hooks.guard.script_lease:GuardLeases.take_afterwards
+        machines.replicated.codec.columns:Columns._advance
+        machines.replicated.codec.columns:Columns._follow
+        machines.replicated.codec.columns:_open_record
+        machines.replicated.codec.columns:contents_of
+        machines.replicated.codec.compare:Comparer._flatten
+        machines.replicated.codec.convert:Converter.convert
+        machines.replicated.codec.graph:GraphWriter._add_parts
+        machines.replicated.codec.graph:GraphWriter._visit
+        machines.replicated.codec.graph:GraphWriter.write
+        machines.replicated.codec.shapes:Shape.converted
+        machines.replicated.codec.shapes:_Builder._add_container
+        machines.replicated.codec.sharing:SharedObjects.links
+        machines.replicated.codec.sharing:size_of
+        machines.replicated.codec.writer:Writer._columns
+        machines.replicated.codec.writer:Writer._factory_name
+        machines.replicated.codec.writer:Writer._flatten
+        machines.replicated.codec.writer:Writer._others
+        machines.replicated.codec.writer:Writer._sequences
+        storage.data_directory:start_from
+        storage.recovery:Recovery._replay_last
+        storage.snapshots:encode_head
+        storage.verify:RecordChecker._check_truncation
+        storage.verify:_DirectoryCheck._identify
+        storage.verify:_DirectoryCheck.run
+        storage.wal:SlotWriter.write
+        storage.wal:Storage._start
+    """,
+    "The plain form cannot be proved to do the same, and only tests with processes run this code.": """
+        client.transport.event_loop:EventLoop._drop_nodes
+        floatingip.service:Service._report
+        gateway.server:run
+        gateway.tls:_shown_by
+        hooks.running.command_runner:Runner.begin_locked
+    """,
+}
+"""For each reason, the functions that may keep one of the forms, as ``MODULE:FUNCTION``."""
 
 
 class Found(NamedTuple):

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.project.dense_forms import EXCEPTIONS, dense_forms
 from tests.system.posix_python import NOT_POSIX
 from zraft.cli import commands
 
@@ -382,6 +383,27 @@ def _printed_names(node: ast.AST) -> Iterator[str]:
         yield from _printed_names(child)
 
 
+# -- readability -------------------------------------------------------------------------------------------------------
+
+DENSE_BY_NEED = {name for names in EXCEPTIONS.values() for name in names.split()}
+
+
+def dense_statements(modules: list[Module]) -> Iterator[str]:
+    for module in modules:
+        for each in dense_forms(module.tree):
+            if f"{module.name}:{each.owner}" not in DENSE_BY_NEED:
+                yield f"{module.shown}:{each.line}: a {each.form}; write it as several statements"
+
+
+def incomplete_guides(modules: list[Module]) -> Iterator[str]:
+    """The docstring of a package names each of its modules and packages."""
+    for package in (each for each in modules if each.path.name == "__init__.py" and each.name):
+        guide = ast.get_docstring(package.tree) or ""
+        for parent, _, name in (each.rpartition(".") for each in NAMES):
+            if parent == package.name and not re.search(rf"`([\w.]+\.)?{name}[`.]", guide):
+                yield f"{package.shown}: the guide does not name `{name}`"
+
+
 RULES: list[Rule] = [
     import_circles,
     raft_stands_alone,
@@ -396,6 +418,8 @@ RULES: list[Rule] = [
     outside_world_in_pure_code,
     swallowed_exceptions,
     broad_suppression,
+    dense_statements,
+    incomplete_guides,
 ]
 
 
@@ -403,6 +427,10 @@ RULES: list[Rule] = [
 def test_rule(rule: Rule) -> None:
     broken = sorted(set(rule(MODULES)))
     assert not broken, "\n" + "\n".join(broken)
+
+
+def test_each_exception_for_a_dense_form_is_still_needed() -> None:
+    assert DENSE_BY_NEED <= {f"{module.name}:{each.owner}" for module in MODULES for each in dense_forms(module.tree)}
 
 
 def test_import_rule_for_commands_names_each_command() -> None:
@@ -456,6 +484,11 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (outside_world_in_pure_code, "storage/wal.py", "import threading"),
     (outside_world_in_pure_code, "replica/replica.py", "import os\nos.urandom(8)"),
     (outside_world_in_pure_code, "replica/requests/pending.py", "import uuid"),
+    (dense_statements, "wire/codec.py", "a, b = 1, 2"),
+    (dense_statements, "wire/codec.py", "a = 1 if b else 2 if c else 3"),
+    (dense_statements, "wire/codec.py", "a = 's' * (count > 1)"),
+    (dense_statements, "wire/codec.py", "a = [b] * self.has_address"),
+    (incomplete_guides, "raft/__init__.py", '"""Read `core`."""'),
     (swallowed_exceptions, "wire/codec.py", "try:\n  a()\nexcept OSError:\n  pass"),
     (swallowed_exceptions, "wire/codec.py", "try:\n  a()\nexcept OSError:\n  ..."),
     (broad_suppression, "wire/codec.py", "from contextlib import suppress\nwith suppress(Exception):\n  a()"),
