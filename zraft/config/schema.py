@@ -145,7 +145,7 @@ class Storage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Each node uses a subdirectory with its own name."""
     segment_bytes: Annotated[int, msgspec.Meta(ge=1 << 16, le=1 << 30)] = 16 << 20
     snapshot_bytes: Annotated[int, msgspec.Meta(ge=1 << 10, le=1 << 40)] = 16 << 20
-    """Size of the log between two snapshots of a node; raised in steps until the newest snapshot is not larger."""
+    """Size of the log between two snapshots. If the newest snapshot is larger, the node uses at least that size."""
 
 
 OnPowerOffFailure = Literal["wait", "block"]
@@ -162,7 +162,8 @@ class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     mode: Literal["any", "oneshot", "service"] | None = None
     """Only for `leader`. ``oneshot``: exits by itself; ``service``: runs as long as the node leads; ``any``: either.
 
-    None is like ``any``, but after an exit the next leader waits for the cleanup, within the script lease.
+    None is like ``any``, with one difference. If the program has exited, the next leader waits until the follower hook
+    has run on this node, but only until this node's script lease (its permission to run the job) has expired.
     """
     timeout_ms: Milliseconds | None = None
     """Time limit; None: see `Hooks.timeout_of`."""
@@ -371,8 +372,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     origins: dict[str, str] = {}
     """The variable or flag that set each option, ``nodes`` or ``machines``; none for those set by file or default.
 
-    The key of a hook stands for its ``run``; with ``.*`` after it, for all its fields. The defaults of
-    ``zraft cluster up`` are listed too.
+    For a hook, a key like ``hooks.leader`` gives the origin of its command, and ``hooks.leader.*`` that of all its
+    fields. The defaults of ``zraft cluster up`` are listed too.
     """
     security: Security = Security()
     discovery: Discovery = Discovery()

@@ -79,7 +79,11 @@ def unkept(file: Path, text: str, edit: JobEdit, environment: Mapping[str, str])
 
 
 def _setting(key: str, step: Step, job: Job, part: str) -> tuple[str, str | None]:
-    """Return the name of what a step sets in a part of `job`, and the value that is there."""
+    """Return the name of what a step sets, and the value that `job` has for it.
+
+    `part` is the field of `Job` that the step changes, such as ``leader``. `key` is the step's key in `steps_of`; its
+    last component names the attribute that holds the value.
+    """
     script = job.scripts.get(part)
     if step.field not in _NAMES:
         command = None if script is None else str(script)
@@ -93,7 +97,8 @@ def _setting(key: str, step: Step, job: Job, part: str) -> tuple[str, str | None
 def _losses(before: Job, after: Job) -> Iterator[str]:
     """Yield a note for each saved script or setting that the flags remove or replace.
 
-    A plain path that another script replaces gets no note. The caller ends each note with "in FILE".
+    A plain path that another script replaces gets no note. The caller appends "in FILE" to each note, which then reads
+    like "follower hook: ./stop.sh is no longer in cluster.yaml".
     """
     for event, old in before.scripts.items():
         new = after.scripts.get(event)

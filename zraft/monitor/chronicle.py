@@ -75,7 +75,8 @@ class Chronicle:
         if body is None or isinstance(body, OwnBody):
             return
         if isinstance(body, HookEvent) and not body.by_guard and not is_output(body):
-            # Output from a node of 0.16 has the time at which the node read it. The end must not come before that.
+            # A node of 0.16 stamps a hook's output with the time at which it read it. Use that clock for the hook's
+            # other events too, so that its end is not shown before its output.
             body = msgspec.structs.replace(body, at_ms=event.wall_ms)
         match body:
             case _ if is_relevant(event, body):
@@ -109,6 +110,7 @@ class Chronicle:
                 self._await_nodes_until_ms = inf
                 self._held_until_ms = inf
             self._unheard.remove(event.node)
+        # Both deadlines are infinite while they are not set. `min` sets them then, and never moves them to later.
         self._await_nodes_until_ms = min(self._await_nodes_until_ms, now_ms + TOGETHER_MS)
         release_at_ms = self._await_nodes_until_ms if self._unheard else now_ms + 2 * SETTLE_MS
         self._held_until_ms = min(self._held_until_ms, release_at_ms)
@@ -172,7 +174,10 @@ class Chronicle:
             self._timeline_lines = {key: (inf, line) for key, line in self._lines()}
 
     def _lines(self) -> Iterator[tuple[Hashable, Happening]]:
-        """Yield the lines, each with a key that stays the same when later events change its time or its words."""
+        """Yield the lines, each with a key that identifies it.
+
+        Later events may change the time or the words of a line about a term, so its key is its kind and that term.
+        """
         for line in happenings(self._events, folds=False):
             key = (line.kind, line.term) if line.term else line
             yield key, line

@@ -73,7 +73,7 @@ class ReplicaDirectory:
 
 
 def take_directory(volume: Path) -> ReplicaDirectory:
-    """Lock the free directory that was used last, or else a new one.
+    """Lock the free directory whose node has voted last, or else a new one.
 
     Raises
     ------

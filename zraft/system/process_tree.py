@@ -96,7 +96,8 @@ class ProcessTree:
         """How the daemon has crashed, as in `Exit.code`; None if it has not.
 
         A daemon has crashed if it was the last process of a command that had exited with 0, had a session of its own,
-        and ended with an error other than `SSH_MASTER_EXIT`, or by a signal before this tree had sent any.
+        and ended by a signal or with an error other than `SSH_MASTER_EXIT`. Once this tree has sent a signal, no end
+        counts as a crash.
         """
         self._signal_to = signal_to
         self._watches_daemon = watches_daemon and family.can_see_sessions()
@@ -165,7 +166,10 @@ class ProcessTree:
         self._rounds.begin(deadline_ms)
 
     def act(self, now_ms: float) -> list[int]:
-        """Send the signals that are due. Return the processes that survive SIGKILL once, after `STUCK_AFTER_MS`."""
+        """Send the signals that are due. Return the processes that have survived SIGKILL, if any.
+
+        They are returned only by the first call after `STUCK_AFTER_MS`.
+        """
         if self.is_gone:
             return []
         stuck = self._rounds.act(now_ms)

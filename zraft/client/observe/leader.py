@@ -99,7 +99,8 @@ def transfer(
             "leadership cannot be transferred: there is no leader; is a majority of the nodes up? zraft status"
         )
     request = functools.partial(TransferRequest, target=target)
-    if before.node == target:  # The leader refuses, but runs a failed leader hook again at once.
+    if before.node == target:
+        # The leader refuses a transfer to itself. It is sent for its side effect: a failed leader hook is run again.
         ask_nodes(config, request, nodes=[target], timeout_s=max(0.0, until - monotonic()))
         watch.take(statuses, monotonic())
         return before
@@ -153,7 +154,7 @@ def _await_job(
         if watch.finishing and now >= until:
             raise ZraftError(f"{target} does not lead yet, since {watch.sentence}. {GOES_ON}")
         if watch.obstacle or now >= until:
-            return now
+            return now  # A deadline of now makes the caller give up.
         time.sleep(_FINISHING_PAUSE_S)
 
 
@@ -252,7 +253,10 @@ class Leadership(Subscriptions):
         return is_unheard and self.config.discovery.dns is not None
 
     def _note(self, node: NodeId, data: object, lowest_term: int, now_ms: float) -> None:
-        """Record the term and leader in a status or `role` event. A term below `lowest_term` indicates data loss."""
+        """Record the term and leader in a status or `role` event.
+
+        A node has lost its data if its term is below `lowest_term`, or if it names a second leader for the newest term.
+        """
         try:
             report = convert(data, _Report)
         except msgspec.ValidationError:

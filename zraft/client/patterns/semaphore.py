@@ -5,8 +5,10 @@ into its key. So all holders are at the front of the queue, and the next waiter 
 
 Threads and tasks share this code. So a method that waits is a `Program`: a generator that yields each call, and gets
 its result. `@operation` makes it a blocking method, and ``steps(method)`` lets one program use another. A *site* is the
-place in the code where a ``with`` block begins or ends. `known` are the slots that the calling thread or task has
-acquired if `is_owner`, and otherwise those of the task that has created it.
+place in the code where a ``with`` block begins or ends.
+
+Several methods take `known` and `is_owner`. If the calling thread or task has acquired slots itself, `is_owner` is
+true, and `known` lists those slots. Otherwise `known` lists the slots of the task that has created the caller.
 """
 
 import logging
@@ -83,6 +85,7 @@ class _SlotWaiter(Waiter):
             return 0.0
         front = yield from self._front(self._slots)
         notes = [note for each in front if (note := read_note(each.value)) and note.slots == self._slots]
+        # Waiting cannot help if an entry has no note for this number of slots, or if all entries hold a slot already.
         if len(notes) < len(front) or all(each.slot is not None for each in notes):
             return 0.0
         # An earlier waiter has yet to choose. Wait as long as the front of the queue has changed within `SETTLE_MS`.
@@ -202,7 +205,9 @@ class Semaphore(BlockManager):
         own = owners.own_slots(self)
 
         def acquiring() -> Program[bool]:
-            block = self._blocks.own_vacant_block()  # Only now, since another task may await this call.
+            # Find the caller's open `with` block whose slot it has released, so that the block gets the new slot.
+            # This happens inside the generator, since the task that awaits the call may not be the one that made it.
+            block = self._blocks.own_vacant_block()
             site = None if block is None else block.site
             slot = yield from self._take(own, waiting_time(timeout_s, timeout, blocking), site)
             if slot is not None:
