@@ -19,9 +19,11 @@ from zraft.client.admin import key_file
 from zraft.client.calls.awaiting import wait_at_most
 from zraft.client.calls.call import Call
 from zraft.client.calls.future import QuickFuture
+from zraft.client.calls.pages import Pages
 from zraft.client.job import removal, restart, start, stop
 from zraft.client.observe import drift, health, notices, roles
 from zraft.client.observe.subscriptions import Subscriptions
+from zraft.client.querywatch import Following
 from zraft.client.transport import status as statuses
 from zraft.client.transport import topology
 from zraft.client.transport.keepalive import LeaseKeeper
@@ -31,6 +33,7 @@ from zraft.config import Config
 from zraft.config.effective import Setting
 from zraft.errors import AccessDenied, InvalidRequest, Unavailable, ZraftError
 from zraft.machines.keys.commands import Create
+from zraft.machines.kv.commands import Found, KeyValue, Range
 from zraft.wire.requests import QUERY_WATCHES, From, Header, MachineView
 
 cluster = pytest.fixture(fake_store)
@@ -244,3 +247,26 @@ def test_watch_thread_does_not_wait_for_itself() -> None:
     watcher._behind.thread = other = Mock()
     watcher.join()
     other.join.assert_not_called()
+
+
+@pytest.mark.parametrize("following", [[], [KeyValue(b"b", b"", 2, 2, 1)]])
+def test_page_after_the_limit_only_tells_whether_there_is_more(following):
+    wanted = [KeyValue(b"a", b"", 2, 2, 1)]
+    pages = Pages(Range(b"a", b"z", limit=1, changed=(2, 0)))
+    assert pages.add(Found(wanted, 2, True, b"b", 2, 1)) == wanted
+    assert pages.add(Found(following, 0, False, None, 2, 1)) == []
+    assert pages.next is None
+    assert pages.found(wanted).more == bool(following)
+
+
+@pytest.mark.parametrize(("second", "end"), [(b"yes", StopIteration), (None, TimeoutError)])
+def test_until_ends_with_a_fitting_answer_or_a_timeout(second, end):
+    class Answered(Following):
+        def _other_than(self, answer, until):
+            yield from ()
+            return second
+
+    program = Answered(Mock(), "jobs", b"query", bytes)._until(bool, 1)
+    next(program)
+    with pytest.raises(end, match="yes|no such answer"):
+        program.send(b"")

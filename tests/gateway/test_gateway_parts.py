@@ -104,6 +104,12 @@ def test_expiry_is_found_with_and_without_a_version(version):
     assert tls._end_of(certificate) == datetime(2030, 1, 1, tzinfo=UTC).timestamp()
 
 
+def test_expiry_after_2049_has_four_digits_for_the_year():
+    validity = der(0x30, der(0x17, b"200101000000Z"), der(0x18, b"20600101000000Z"))
+    certificate = der(0x30, der(0x30, der(2, b"\1"), der(0x30), der(0x30), validity))
+    assert tls._end_of(certificate) == datetime(2060, 1, 1, tzinfo=UTC).timestamp()
+
+
 @pytest.mark.parametrize(
     ("last", "reads", "asked"), [(None, [""], ["n2"]), ("n1", [""], ["n1"]), ("n1", ["down", ""], ["n1", "n2"])]
 )

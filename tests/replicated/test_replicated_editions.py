@@ -408,6 +408,11 @@ def test_record_may_get_another_name_but_not_lose_a_field() -> None:
     assert missing_from(Schema(1, ("Item.name",)), enabled) == ["Item.weight", "the field items"]
 
 
+def test_missing_field_is_reported_without_its_kinds() -> None:
+    enabled = Schema(1, ("the field items", "the field items as list"))
+    assert missing_from(Schema(1, ()), enabled) == ["the field items"]
+
+
 @pytest.mark.parametrize(
     ("old", "new", "lost"),
     [

@@ -2,6 +2,7 @@
 
 from math import inf
 from random import Random
+from types import SimpleNamespace
 
 import attrs
 import pytest
@@ -12,6 +13,7 @@ from tests.simulation.serving_cluster import WITH_SERVICE, serving
 from zraft.config.job.definition import Mode
 from zraft.raft.invariants import Broken
 from zraft.raft.types import Entry, EntryKind
+from zraft.simulation.client_process import ClientProcess
 from zraft.simulation.copies import Copies
 from zraft.simulation.explorer.host import Situation
 from zraft.simulation.explorer.search import Bounds, explore
@@ -172,3 +174,15 @@ def test_overlap_is_only_counted_if_the_checker_is_not_strict() -> None:
     del scripts.tokens[token]
     scripts.started(object(), holder.id, token, lasting=False)
     assert scripts.overlaps == 1
+
+
+def test_paused_client_has_not_run_since_its_first_pause() -> None:
+    context = SimpleNamespace(now=10.0)
+    process = ClientProcess(context)
+    process.pause(5)
+    context.now = 12.0
+    process.pause(5)
+    context.now = 17.0
+    assert process.ran_until_ms == 10
+    context.now = 18.0
+    assert process.ran_until_ms == 18
