@@ -396,7 +396,7 @@ def dense_statements(modules: list[Module]) -> Iterator[str]:
 
 
 def incomplete_guides(modules: list[Module]) -> Iterator[str]:
-    """The docstring of a package names each of its modules and packages."""
+    """Yield each module or package that the docstring of its parent package does not name."""
     for package in (each for each in modules if each.path.name == "__init__.py" and each.name):
         guide = ast.get_docstring(package.tree) or ""
         for parent, _, name in (each.rpartition(".") for each in NAMES):
