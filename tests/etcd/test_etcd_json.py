@@ -84,7 +84,9 @@ def test_each_message_of_a_stream_is_one_chunk(three: Served, prefix: str) -> No
     body = "".join(json.dumps({"ID": each}) for each in leases)
     host, port = caller.address.split(":")
     with socket.create_connection((host, int(port)), PATIENCE_S) as end, end.makefile("rb") as arriving:
-        end.sendall(f"POST /v3/lease/keepalive HTTP/1.1\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+        end.sendall(
+            f"POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+        )
         assert b"x-accel-buffering: no\r\n" in [*iter(arriving.readline, b"\r\n")]
         chunks = []
         while size := int(arriving.readline(), 16):

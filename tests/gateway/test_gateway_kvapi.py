@@ -185,11 +185,11 @@ def sent(site: Site, request: bytes, *, ends: bool = False) -> bytes:
 def test_lines_of_a_header_are_one_list(site: Site) -> None:
     revision = site.client.kv.put("a", b"")
     lines = b'If-Match: "x"\r\nIf-Match: "%d"\r\nIf-Match: "y"\r\n' % revision
-    assert sent(site, b"DELETE /kv/a HTTP/1.1\r\n%b\r\n" % lines).startswith(b"HTTP/1.1 204")
+    assert sent(site, b"DELETE /kv/a HTTP/1.1\r\nHost: localhost\r\n%b\r\n" % lines).startswith(b"HTTP/1.1 204")
 
 
 def test_part_of_a_value_is_not_stored(site: Site) -> None:
-    assert sent(site, b"PUT /kv/a HTTP/1.1\r\nContent-Length: 10\r\n\r\nhalf", ends=True) == b""
+    assert sent(site, b"PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\nhalf", ends=True) == b""
     assert site.ask("PUT", "/kv/a", b"half", Content_Range="bytes 0-3/10").code == 400
     assert (site.ask("PUT", "/kv/later", b"").code, stored(site)) == (201, {b"later": b""})
 

@@ -101,7 +101,7 @@ def guarded(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Itera
 @pytest.mark.parametrize("expect", [b"", b"Expect: 100-continue\r\n"])
 def test_stranger_is_refused_before_the_body_arrives(guarded: Gateway, expect: bytes) -> None:
     with socket.create_connection((guarded.host, guarded.port), timeout=20) as sock:
-        sock.sendall(b"POST /register_topic/ HTTP/1.1\r\nContent-Length: 2000000\r\n%b\r\n" % expect)
+        sock.sendall(b"POST /register_topic/ HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2000000\r\n%b\r\n" % expect)
         assert sock.recv(65_536).startswith(b"HTTP/1.1 401 ")
 
 
@@ -140,7 +140,9 @@ def test_large_headers_in_one_piece_are_refused(gateway: Gateway) -> None:
     assert answer_to(gateway, whole).startswith(b"HTTP/1.1 431 ")
 
 
-CHUNKED = b"POST /metadata_fetch/ HTTP/1.1\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n"
+CHUNKED = (
+    b"POST /metadata_fetch/ HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n"
+)
 CHUNKED += b'10\r\n{"timestamp": 1}\r\n0\r\n'
 
 
@@ -163,7 +165,7 @@ def test_offer_of_http2_loses_no_body(gateway: Gateway, more: tuple[str, ...]) -
 
 
 def test_each_request_of_a_connection_may_have_large_headers(gateway: Gateway) -> None:
-    large = b"GET /version HTTP/1.1\r\nX: " + b"x" * (HEADERS_BYTES_MAX // 2) + b"\r\n"
+    large = b"GET /version HTTP/1.1\r\nHost: localhost\r\nX: " + b"x" * (HEADERS_BYTES_MAX // 2) + b"\r\n"
     answers = answer_to(gateway, (large + b"\r\n") * 2 + large + b"Connection: close\r\n\r\n")
     assert answers.count(b"HTTP/1.1 200 ") == 3
 
@@ -272,7 +274,12 @@ def test_slow_second_request_is_refused_too(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.parametrize(
-    "start", [CHUNKED + b"X: ", CHUNKED.removesuffix(b"\r\n") + b";", b"POST / HTTP/1.1\r\n\r\nPOST / HTTP/1.1\r\nX: "]
+    "start",
+    [
+        CHUNKED + b"X: ",
+        CHUNKED.removesuffix(b"\r\n") + b";",
+        b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\nPOST / HTTP/1.1\r\nX: ",
+    ],
 )
 def test_endless_line_behind_the_headers_is_refused(start: bytes) -> None:
     """A trailer, the extension of a chunk, and a header of a request that does not wait for the answer before it."""
@@ -288,7 +295,7 @@ def test_endless_line_behind_the_headers_is_refused(start: bytes) -> None:
 
 @pytest.mark.parametrize("size", [1, 7, 1_000])
 def test_offer_of_http2_may_arrive_in_any_pieces(size: int) -> None:
-    offer = b"POST / HTTP/1.1\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\nContent-Length: 5\r\n\r\nhello"
+    offer = b"POST / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\nContent-Length: 5\r\n\r\nhello"
 
     async def run() -> bytes:
         made, transport = connect()

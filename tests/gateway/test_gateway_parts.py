@@ -50,11 +50,13 @@ def test_request_that_offers_an_upgrade_keeps_its_body():
         state = uvicorn.server.ServerState()
         accepted = Accepted(Connections(), lambda: Connection(config=config, server_state=state, app_state={}))
         Socket(accepted).get_extra_info = lambda name, default=None: default
-        accepted.data_received(b"PUT / HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: h2c\r\nContent-Length: 2\r\n\r\nhi")
+        accepted.data_received(
+            b"PUT / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: h2c\r\nContent-Length: 2\r\n\r\nhi"
+        )
         await asyncio.gather(*state.tasks)
 
     asyncio.run(run())
-    assert seen == [({b"connection": b"Upgrade", b"content-length": b"2"}, b"hi")]
+    assert seen == [({b"host": b"localhost", b"connection": b"Upgrade", b"content-length": b"2"}, b"hi")]
 
 
 def test_changed_certificate_is_reloaded_once_it_has_settled(tmp_path, monkeypatch):
