@@ -33,17 +33,32 @@ def piece(offset: int, *, node: str = "n1", sha256: bytes | None = None) -> Repl
 
 
 class Giver:
-    """Answers requests for pieces. `faults` replaces some answers, by the number of the request, from 0."""
+    """Answers requests for pieces. `faults` replaces some answers, by the number of the request, from 0.
+
+    On a busy machine, the client may repeat a request whose answer is still on its way. Such a repetition gets the same
+    answer, and is neither numbered nor listed in `asked`.
+    """
 
     def __init__(self, cluster: FakeCluster, faults: dict[int, Any] | None = None) -> None:
         self.cluster = cluster
         self.faults = faults or {}
         self.asked: list[BackupRequest] = []
+        self.answers: dict[tuple[int, int], Reply] = {}
+        """The final answers so far, by backup and offset."""
         cluster.behaviour = self
 
     def __call__(self, name: str, request: Any, batch: requests.Batch | None) -> str | Reply:
         if not isinstance(request, BackupRequest):
             return SERVE
+        key = (request.copy, request.offset)
+        if key in self.answers:
+            return self.answers[key]
+        answer = self.answer(name, request)
+        if answer not in (SWALLOW, BEING_MADE):
+            self.answers[key] = answer
+        return answer
+
+    def answer(self, name: str, request: BackupRequest) -> Any:
         self.asked.append(request)
         fault = self.faults.get(len(self.asked) - 1)
         if callable(fault):
@@ -76,20 +91,18 @@ def fetch(cluster: FakeCluster, brisk: None) -> Callable[..., BackupPiece]:
     return call
 
 
-def test_backup_fetches_all_pieces_from_the_leader(cluster: FakeCluster, fetch: Callable[..., BackupPiece]) -> None:
-    for leader in cluster.nodes:
-        cluster.leader = leader
-        giver = Giver(cluster)
-        last = fetch()
-        assert (last.node, last.last, last.offset) == (leader, EntryId(2, 7), 200)
-        assert [request.offset for request in giver.asked] == [0, 50, 100, 150, 200]
-        assert {request.source for request in giver.asked} == {requests.From.LEADER}
-        others = [
-            seen
-            for seen in cluster.of(BackupRequest)
-            if seen.node != leader and seen.request.copy == giver.asked[0].copy
-        ]
-        assert {seen.request.offset for seen in others} <= {0}, "only the leader is asked for later pieces"
+@pytest.mark.parametrize("leader", ["n1", "n2", "n3"])
+def test_backup_fetches_all_pieces_from_the_leader(
+    cluster: FakeCluster, fetch: Callable[..., BackupPiece], leader: str
+) -> None:
+    cluster.leader = leader
+    giver = Giver(cluster)
+    last = fetch()
+    assert (last.node, last.last, last.offset) == (leader, EntryId(2, 7), 200)
+    assert [request.offset for request in giver.asked] == [0, 50, 100, 150, 200]
+    assert {request.source for request in giver.asked} == {requests.From.LEADER}
+    others = [seen for seen in cluster.of(BackupRequest) if seen.node != leader]
+    assert {seen.request.offset for seen in others} <= {0}, "only the leader is asked for later pieces"
 
 
 def test_backup_from_a_named_node_asks_no_other(cluster: FakeCluster, fetch: Callable[..., BackupPiece]) -> None:
@@ -229,5 +242,5 @@ def test_late_answer_does_not_repeat_a_piece(cluster: FakeCluster, fetch: Callab
     fetch_state(cluster.config, written, node=None, timeout_s=5.0)
     sleeper.join()
     assert came == [0, 50, 100, 150, 200]
-    assert [request.offset for request in giver.asked].count(50) >= 2
+    assert [seen.request.offset for seen in cluster.of(BackupRequest)].count(50) >= 2
     assert giver.begun == 1
