@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import Phase, settings
 
-from tests.support import short_commands
+from tests.support import node_logs, short_commands
 from tests.support.shares import CORE, SHARES, share_of
 
 # The same cases in each run, so that a red test is a bug and never an accident; no deadline, since machines differ.
@@ -101,6 +101,20 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.quick)
         if item.get_closest_marker("thorough") or {*item.path.relative_to(HERE).parts} & {*SOAKED}:
             item.add_marker(pytest.mark.soak)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup() -> None:
+    node_logs.forget_deleted()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Show the end of the nodes' logs for a failed test."""
+    report = yield
+    if report.failed:
+        report.sections += node_logs.sections()
+    return report
 
 
 def pytest_terminal_summary(terminalreporter: "pytest.TerminalReporter") -> None:

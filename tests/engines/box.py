@@ -22,6 +22,7 @@ from tests.support.awaiting import eventually
 from tests.support.executables import write_script
 from tests.support.manual import ROOT
 from tests.support.measuring import SOAK
+from tests.support.node_logs import shown_on_failure
 
 SUITE, PYTHON = "trixie", "3.13"
 CACHE = Path(tempfile.gettempdir()) / "zraft-soak"
@@ -207,6 +208,7 @@ def box_with(*packages: str) -> Iterator[Box]:
     with ExitStack() as ending:
         place = Path(ending.enter_context(tempfile.TemporaryDirectory(prefix="zraft-box-")))
         (place / "shared").mkdir(mode=0o755)
+        ending.enter_context(shown_on_failure(place / "shared"))
         ending.callback(_remove_cgroup, cgroup := _new_cgroup(place.name))
         apart = ["unshare", "--mount", "--net", "--pid", "--ipc", "--uts", "--cgroup", "--fork", "--kill-child"]
         words = [*_joining(cgroup), *apart, "bash", "-ec", _FIRST_PROCESS, "box", place, tree, _base()]

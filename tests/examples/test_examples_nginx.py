@@ -7,7 +7,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import suppress
@@ -21,7 +20,7 @@ from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.executables import write_script
 from tests.support.ports import free_port, free_ports_in_a_row
-from tests.support.sandbox import ZRAFT
+from tests.support.sandbox import ZRAFT, sandbox
 
 EXAMPLE = Path(__file__).parents[2] / "scripts" / "examples" / "nginx"
 NGINX = shutil.which("nginx", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")
@@ -131,11 +130,10 @@ class Site:
 
 @pytest.fixture
 def site() -> Iterator[Site]:
-    place = Path(tempfile.mkdtemp(prefix="zx", dir="/tmp"))
-    made = Site(place)
-    yield made
-    made.end()
-    shutil.rmtree(place)
+    with sandbox("zx") as place:
+        made = Site(place)
+        yield made
+        made.end()
 
 
 def test_requests_reach_service_of_leader(site: Site):

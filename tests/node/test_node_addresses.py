@@ -6,14 +6,13 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pytest
 
 from tests.cli.whole_command import run_short
 from tests.node.node_rig import ENDS, NodeRig
 from tests.support.awaiting import eventually
-from tests.support.sandbox import ROOT
+from tests.support.sandbox import ROOT, sandbox
 from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.monitor.feed import LiveFeed
@@ -56,8 +55,8 @@ class Addresses:
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[Addresses]:
-    with TemporaryDirectory(prefix="zn", dir="/tmp") as place:
-        rig = NodeRig(Path(place), cluster={"faults": "enabled"})
+    with sandbox("zn") as place:
+        rig = NodeRig(place, cluster={"faults": "enabled"})
         try:
             rig.up()
             yield Addresses(rig)

@@ -10,7 +10,6 @@ from tests.promises.promises_bridge import Bridge
 from tests.promises.promises_hosts import Host, Network, network_of, this_host
 from tests.support.sandbox import Sandbox, sandbox
 
-LINES_SHOWN = 400
 _FAILED = pytest.StashKey[bool]()
 
 
@@ -31,8 +30,6 @@ def place(request: pytest.FixtureRequest) -> Iterator[Sandbox]:
             made.environment["PYTHONPATH"] = str(unpack(commit, path / "code"))
         yield made
         failed = request.node.stash.get(_FAILED, False)
-        if failed:
-            print("\n".join(made.log_lines()[-LINES_SHOWN:]))
         left = made.remains()
     assert failed or not left, f"left behind: {left}"
 

@@ -15,6 +15,7 @@ from typing import Self
 import psutil
 
 from tests.support.awaiting import alive, eventually
+from tests.support.node_logs import shown_on_failure
 
 ROOT = Path(__file__).parents[2]
 ZRAFT = [sys.executable, "-m", "zraft"]
@@ -102,7 +103,8 @@ def sandbox(prefix: str) -> Iterator[Path]:
     """Yield a temporary directory with a path short enough for sockets; kill its processes before it is deleted."""
     place = Path(tempfile.mkdtemp(prefix=prefix, dir="/tmp")).resolve()
     try:
-        yield place
+        with shown_on_failure(place):
+            yield place
     finally:
         kill_all(place)
         shutil.rmtree(place)
