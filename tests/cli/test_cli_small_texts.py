@@ -11,6 +11,7 @@ from zraft.cli.service import gateway_unit_text
 from zraft.cli.status import _entry_count
 from zraft.client.observe.findings import Level, Verdict
 from zraft.wire.fitness import Condition
+from zraft.wire.requests import FloatingIpView, MachineView
 from zraft.wire.scriptlease import RunState, ScriptRun
 
 NODES = "nodes:\n  - {id: n1, peer: 'tcp://127.0.0.1:1', client: 'tcp://127.0.0.1:2', events: 'tcp://127.0.0.1:3'}\n"
@@ -80,3 +81,23 @@ def test_table_below_a_verdict_shows_the_job_and_the_warnings(settings, monkeypa
         "Job on n1: 2 automatic restarts after an exit with 0",
         "warning: n1: slow disk",
     ]
+
+
+@pytest.mark.parametrize(
+    ("fields", "shown"),
+    [
+        ({"host": "web"}, "host web"),
+        ({"starved_ms": 2_000}, "slow was starved of CPU for 2.0 s"),
+        ({"unconnected": ["n2", "n3"]}, "not connected to n2 n3"),
+        ({"machines": {"zoo": MachineView(2, 2)}}, "state machines zoo version 2"),
+        ({"secrets": ["new", "old"]}, "secret new, also accepted: old"),
+        (
+            {"floating_ips": [FloatingIpView("10.0.0.8/24", is_here=True), FloatingIpView("10.0.0.9/24")]},
+            "floating IP 10.0.0.8/24 (here), 10.0.0.9/24 (not here)",
+        ),
+    ],
+)
+def test_block_has_a_line_for_each_optional_field(fields, shown):
+    usual = [" ".join(line.split()) for line in status_text.block(LEADER)]
+    lines = [" ".join(line.split()) for line in status_text.block(replace(LEADER, **fields))]
+    assert lines == [*usual, shown]

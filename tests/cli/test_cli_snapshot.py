@@ -17,7 +17,7 @@ import pytest
 from tests.support.linux_only import needs_proc
 from zraft.cli import log, snapshot
 from zraft.client.admin.backup import BackupLost
-from zraft.config import Config
+from zraft.config import Config, load
 from zraft.errors import StorageError
 from zraft.machines.kv import commands
 from zraft.machines.kv.store import KeyValueStore
@@ -224,3 +224,37 @@ def test_unreadable_directory_is_reported_with_advice(tmp_path: Path, monkeypatc
     monkeypatch.setattr(OsFileSystem, "list", lambda *_: unreadable(OsFileSystem(tmp_path)))
     with pytest.raises(StorageError, match="and start the node again once it is gone"):
         verify(OsFileSystem(tmp_path))
+
+
+def test_save_prints_json_and_the_warning_of_the_node(
+    tmp_path: Path, save: Callable[[Path], None], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    config_file = tmp_path / "cluster.yaml"  # The fixture has written it.
+    piece = msgspec.structs.replace(only_piece(load(config_file)), last=EntryId(term=2, index=5), warning="it is late")
+    monkeypatch.setattr(snapshot, "fetch_state", lambda _config, write, **_: write(iter([piece])))
+    file = str(tmp_path / "it")
+    snapshot.save(file, config_file=config_file, as_json=True)
+    printed = capsys.readouterr()
+    assert json.loads(printed.out) == {"file": file, "node": "n1", "index": 5, "term": 2, "bytes": len(piece.data)}
+    assert printed.err == "zraft: note: it is late\n"
+
+
+@pytest.mark.parametrize(
+    ("members", "start"),
+    [
+        ("nodes: [{id: n1, peer: ipc://p, client: ipc://c, events: ipc://e}]", "zraft cluster up --config {file}"),
+        ("discovery: {dns: localhost, expect: 1}", "zraft node run, in each replica"),
+    ],
+    ids=["nodes", "replicas"],
+)
+def test_restore_with_a_configuration_names_the_next_steps(
+    tmp_path: Path, save: Callable[[Path], None], capsys: pytest.CaptureFixture[str], members: str, start: str
+) -> None:
+    save(tmp_path / "it")
+    file = tmp_path / "new.yaml"
+    file.write_text(f"cluster: {{name: new}}\nstorage: {{directory: {tmp_path}/data}}\n{members}\n")
+    snapshot.restore(tmp_path / "it", config_file=file, directory=tmp_path / "other")
+    assert capsys.readouterr().out.splitlines()[-2:] == [
+        f"move each node's directory from {tmp_path}/other to {tmp_path}/data, where the node expects it",
+        f"start it with: {start.format(file=file)}",
+    ]

@@ -19,8 +19,10 @@ from zraft.cli.job import change_words, editor, history
 from zraft.cli.kv import follow, txn_text
 from zraft.cli.monitor import controls, playback
 from zraft.client.job.history import JobRun, PowerOff, PowerOffResult
+from zraft.config.effective import Report, Setting
 from zraft.errors import ConfigError, NotFound
 from zraft.machines.keys.commands import Key
+from zraft.monitor.node_row import NodeRow
 from zraft.wire.comparison import Verification
 from zraft.wire.events import Event
 from zraft.wire.requests import Member, Members
@@ -275,3 +277,89 @@ def test_log_refuses_a_range_beyond_its_end(monkeypatch):
 def test_node_block_names_the_command_of_its_job(monkeypatch):
     monkeypatch.setattr(status_text, "job_of", lambda _: ("./job", 7))
     assert ["command", "./job", "(pid", "7)"] in [line.split() for line in status_text.block(LEADER)]
+
+
+@pytest.mark.parametrize(
+    ("role", "allowed"), [("monitor", "only the status"), ("admin", "no more than the role write")]
+)
+def test_key_with_a_prefix_says_what_its_role_still_allows(tmp_path, monkeypatch, capsys, role, allowed):
+    def create_key_file(_config, path, name, role, *, prefix, **_):
+        path.write_text(NODES)
+        return Key(name, "public", role, prefix=prefix), False
+
+    monkeypatch.setattr(key, "client_config", lambda _: None)
+    monkeypatch.setattr(key, "create_key_file", create_key_file)
+    file = tmp_path / "app.yaml"
+    key.create("app", role=key.Role(role), prefix="app/", output=file, keep=True, as_json=True)
+    printed = capsys.readouterr()
+    assert json.loads(printed.out).items() >= {"name": "app", "role": role, "prefix": "app/", "file": str(file)}.items()
+    assert f"zraft: note: with a prefix, the role {role} allows {allowed}\n" in printed.err
+
+
+@pytest.mark.parametrize(
+    ("option", "refusal"),
+    [
+        ("replace", "--replace needs a file, and standard output is none"),
+        ("keep", "--keep: standard output is no file"),
+    ],
+)
+def test_key_for_a_stream_refuses_options_that_need_a_file(monkeypatch, option, refusal):
+    monkeypatch.setattr(key, "client_config", lambda _: None)
+    with pytest.raises(ConfigError, match=refusal):
+        key.create("app", role=key.Role.READ, output=key.Path("-"), **{option: True})
+
+
+def test_watch_cleans_up_before_a_signal_ends_it(monkeypatch):
+    steps = []
+    monkeypatch.setattr(signal, "raise_signal", lambda number: steps.append((number, signal.getsignal(number))))
+    before = signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    try:
+        with pytest.raises(KeyboardInterrupt), follow._unwinding_at_signals():
+            try:
+                signal.getsignal(signal.SIGTERM)(signal.SIGTERM, None)
+            finally:
+                steps.append("cleanup")
+    finally:
+        signal.signal(signal.SIGTERM, before)
+    assert steps == ["cleanup", (signal.SIGTERM, signal.SIG_DFL)]
+
+
+@pytest.mark.parametrize(
+    ("targets", "line"),
+    [
+        ([], ""),
+        (["n1"], " W keep writing  n1: K kill  S stop  P pause"),
+        (["n2"], " W keep writing  up/down: select a node to kill, stop, pause or isolate"),
+    ],
+)
+def test_controls_offer_faults_only_for_a_target(monkeypatch, targets, line):
+    monkeypatch.setattr(controls.faults, "targets", lambda *_, **__: targets)
+    node = NodeRow("n1", "*", "LEADER", None, 0.0, LEADER, "")
+    scene = SimpleNamespace(is_supervised=True, groups=(), nodes=[node])
+    assert controls.Controls(None).line(scene, node) == line
+
+
+def test_unit_of_a_gateway_runs_the_gateway_of_the_local_node(settings, monkeypatch, capsys):
+    monkeypatch.setattr(service, "load_config", lambda _: settings)
+    service.unit(gateway=True, listen="127.0.0.1:4")
+    assert capsys.readouterr().out == service.gateway_unit_text(
+        settings, "n1", {"--listen": "127.0.0.1:4"}, insecure=False
+    )
+
+
+@pytest.mark.parametrize(
+    ("origin", "is_noted"),
+    [("ZRAFT_HOOKS_GRACE_MS", True), ("ZRAFT_LOG_LEVEL", False), ("/cluster.yaml:1", False), (None, False)],
+    ids=["unset variable", "set variable", "file", "stopped node"],
+)
+def test_unit_notes_a_variable_that_only_the_running_node_has(settings, monkeypatch, capsys, origin, is_noted):
+    reports = {"n1": Report("", {"some.key": Setting(1, origin)})} if origin else {}
+    monkeypatch.delenv("ZRAFT_HOOKS_GRACE_MS", raising=False)
+    monkeypatch.setenv("ZRAFT_LOG_LEVEL", "info")
+    monkeypatch.setattr(service, "load_config", lambda _: settings)
+    monkeypatch.setattr(service.drift, "running", lambda _: {})
+    monkeypatch.setattr(service.drift, "local_reports", lambda *_: reports)
+    service.unit()
+    printed = capsys.readouterr()
+    assert printed.out == service.unit_text(settings, "n1", None)
+    assert (f"n1 runs with some.key from {origin}, which the unit lacks" in printed.err) == is_noted

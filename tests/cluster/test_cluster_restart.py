@@ -1,4 +1,4 @@
-"""``zraft cluster restart`` while scripts are paused, against a pretended supervisor. a holds the lease, and b leads."""
+"""``zraft cluster restart`` against a pretended supervisor. a holds the lease, b leads, and hooks may be paused."""
 
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from tests.cluster.statuses import status
 from zraft.cluster import restart
 from zraft.config import Config
+from zraft.config.effective import Report, Setting
 from zraft.errors import InvalidRequest
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
@@ -56,3 +57,19 @@ def test_restart_of_the_holder_is_refused_before_any_change(monkeypatch, node, s
 def test_restart_that_ends_no_paused_script_is_allowed(monkeypatch, node, state, restarted) -> None:
     pretend(monkeypatch, **state)
     assert list(restart.restart(Config(()), node, 30)) == [restarted]
+
+
+def test_restart_reports_changes_and_a_variable_that_has_not_reached_the_node(monkeypatch) -> None:
+    pretend(monkeypatch, paused=False)
+    before = {"hooks.grace_ms": Setting(1, "/cluster.yaml:1"), "log.level": Setting("info")}
+    after = before | {"hooks.grace_ms": Setting(2, "/cluster.yaml:1")}
+    in_this_shell = {"hooks.grace_ms": Setting(3, "/cluster.yaml:1"), "log.level": Setting("debug", "ZRAFT_LOG_LEVEL")}
+    reports = iter([{"a": Report("", before)}, {"a": Report("", after)}])
+    monkeypatch.setattr(restart.drift, "reports", lambda answers: next(reports))
+    monkeypatch.setattr(restart.drift, "file_warnings", lambda settings, answers: {})
+    monkeypatch.setattr(restart, "settings_of", lambda settings, node: in_this_shell)
+    assert list(restart.restart(Config(()), "a", 30)) == [
+        "a",
+        "changed hooks.grace_ms: 1 -> 2",
+        restart.Note("ZRAFT_LOG_LEVEL of this shell counts only after zraft cluster down and up"),
+    ]

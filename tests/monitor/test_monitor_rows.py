@@ -5,13 +5,15 @@ import time
 import pytest
 from msgspec.structs import replace
 
+from zraft.cli.monitor import log_view
 from zraft.config import Config
 from zraft.errors import ZraftError
 from zraft.monitor import log_feed, model, node_row, timeline
 from zraft.monitor.feed_events import LogPart, feed_body
-from zraft.monitor.logs import Box
+from zraft.monitor.logs import Box, LogRow
 from zraft.wire.comparison import Difference
 from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.fitness import Condition
 from zraft.wire.requests import EntryView
 
 NODES = ("n1", "n2", "n3")
@@ -100,3 +102,21 @@ def test_scene_has_the_lines_about_replaced_entries():
     line = timeline.Happening(1, "n1", "REPLACED entry 7", "replaced")
     monitor._logs.happened.append(line)
     assert monitor.scene(0.0, 2).happened == [line]
+
+
+@pytest.mark.parametrize(("drained", "fitness"), [(("n1",), "drained"), (("n2",), "")])
+def test_row_of_a_drained_node_says_so(drained, fitness):
+    status = status_of("n1", condition=Condition(), drained=drained)
+    statuses = dict.fromkeys(NODES) | {"n1": status}
+    cluster = node_row.Cluster(statuses, {}, (), NODES, model.voter_count(statuses, NODES))
+    assert node_row.node_row("n1", node_row.Seen(0, 0.0, status, False), cluster).fitness == fitness
+
+
+@pytest.mark.parametrize(
+    ("is_committed", "replaced", "shown"),
+    [(True, 0, " [2] filled 2"), (False, 0, " (2) hollow 2"), (True, 1, " <2> filled 2"), (False, 1, " <2> hollow 2")],
+)
+def test_box_of_an_entry_shows_its_state_by_its_brackets(is_committed, replaced, shown):
+    node = node_row.NodeRow("n1", " ", "follower", 0, 0.0, None, "")
+    row = LogRow(node, {5: Box(EntryView(5, 2, "noop", "", is_committed), replaced)}, 5)
+    assert log_view._box(row, 5, 4, lambda text, style: f"{text} {style}", is_chosen=False) == shown

@@ -5,6 +5,7 @@ import time
 import uuid
 from dataclasses import dataclass, field
 from datetime import datetime
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import msgspec
@@ -200,3 +201,29 @@ def test_refusal_of_a_changed_default_has_advice(default, advice):
     own = OwnMachines({"zoo": Adapter(Zoo)})
     with pytest.raises(UnfitMachine, match=advice):
         own.require({"zoo": Schema(1, (f"Animal.legs{AS_DEFAULT} the default {default}",))})
+
+
+def test_class_that_is_no_exception_is_never_rebuilt_as_one():
+    with pytest.raises(AssertionError):
+        answers._without_new(int)
+
+
+@pytest.mark.parametrize(
+    ("module", "event", "function", "calls_clock"),
+    [
+        ("os", "call", None, True),
+        ("shop", "c_call", time.time, True),
+        ("shop", "c_call", len, False),
+        ("shop", "return", time.time, False),
+    ],
+)
+def test_profiler_of_a_factory_notes_clocks_and_the_environment(monkeypatch, module, event, function, calls_clock):
+    """The factory calls the profiler itself, because coverage cannot trace a function that runs as a profiler."""
+    profilers = []
+    monkeypatch.setattr(defaults, "sys", SimpleNamespace(getprofile=lambda: None, setprofile=profilers.append))
+    frame = SimpleNamespace(f_globals={"__name__": module})
+    described = types.Field(
+        "a", "a", types.AnyType(), False, default_factory=lambda: profilers[0](frame, event, function)
+    )
+    assert defaults._calls_clock(described) is calls_clock
+    assert profilers[1:] == [None]

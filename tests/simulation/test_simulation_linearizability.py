@@ -231,3 +231,11 @@ def put_then_compare(expected: int, swapped: int | None) -> list[Operation]:
 def test_revision_in_condition_stands_for_its_value(expected: int, swapped: int | None, verdict: Verdict) -> None:
     (calls,) = by_key(put_then_compare(expected, swapped)).values()
     assert linearizability.judge(calls) is verdict
+
+
+def test_any_lost_operation_may_follow_the_last_return() -> None:
+    """`judge` stops at this point of the search, so the test asks for the candidates itself."""
+    (calls,) = by_key(operations([ok(1, 2, "put", b"a"), lost(3, "put", b"b")])).values()
+    after_the_first = (1, 0, 0, ())
+    point = linearizability._Search(calls)._point(after_the_first, hinted=0, returned=0)
+    assert list(point.candidates) == [-1]

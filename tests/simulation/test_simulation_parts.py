@@ -14,7 +14,7 @@ from zraft.config.job.definition import Mode
 from zraft.raft.invariants import Broken
 from zraft.raft.types import Entry, EntryKind
 from zraft.simulation.client_process import ClientProcess
-from zraft.simulation.copies import Copies
+from zraft.simulation.copies import Copies, _Rollback, copy_of
 from zraft.simulation.explorer.host import Situation
 from zraft.simulation.explorer.search import Bounds, explore
 from zraft.simulation.faults import Nemesis
@@ -23,6 +23,7 @@ from zraft.simulation.jobs.trial import JobTrial
 from zraft.simulation.liveness import Liveness
 from zraft.simulation.own.trial import SHOWN_MAX, _contrast
 from zraft.simulation.own.values import Values
+from zraft.simulation.power_off.checker import TargetChecker
 from zraft.simulation.rest import Rest
 from zraft.simulation.run import run
 from zraft.simulation.violation import Violation
@@ -186,3 +187,31 @@ def test_paused_client_has_not_run_since_its_first_pause() -> None:
     assert process.ran_until_ms == 10
     context.now = 18.0
     assert process.ran_until_ms == 18
+
+
+@pytest.mark.parametrize("has_address", [False, True])
+def test_version_fails_to_get_its_address_only_if_the_job_has_one(has_address) -> None:
+    random = Random(1)
+    versions = [draw_bad(random, Setup(has_address=has_address)) for _ in range(50)]
+    assert any(not each.gets_address for each in versions) == has_address
+
+
+def test_rollback_is_undone_if_no_heartbeat_arrives_in_time() -> None:
+    cluster, leader, (follower, _) = established(3)
+    node = cluster.nodes[follower]
+    assert cluster.run_until(lambda: copy_of(node) is not None, 5_000)
+    present = copy_of(node)
+    cluster.restoring = follower
+    _Rollback(cluster, node, cluster.nodes[leader].process, present, cluster.context.now - 1).begin(copy_of(node))
+    assert node.disk is present.disk and node.process is not None
+    assert node.hears is None and cluster.restoring is None
+    assert not cluster.context.hits["rolled_back"]
+
+
+@pytest.mark.parametrize(("term", "objection"), [(2, "has not won that term"), (1, "the last holder is None")])
+def test_power_off_needs_a_won_term_and_a_last_holder(term, objection) -> None:
+    cluster, leader, (follower, _) = established(3)
+    checker = TargetChecker(cluster.context, None, leader)
+    checker.leads(1, 0.0)
+    with pytest.raises(Violation, match=f"in term {term}, but {objection}"):
+        checker.ordered(follower, term, 0, 0.0)

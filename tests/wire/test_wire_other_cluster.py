@@ -1,4 +1,4 @@
-"""A channel and a subscription whose endpoints lead to a node of another cluster."""
+"""A channel and a subscription whose endpoints lead to a node of another cluster, or to the wrong node."""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -8,7 +8,9 @@ import pytest
 import zmq
 
 from tests.support.awaiting import PATIENCE_S, eventually
+from zraft.errors import ProtocolError
 from zraft.wire import events, names
+from zraft.wire.addressing import misled
 from zraft.wire.codec import REQUEST_KINDS, Codec
 from zraft.wire.link import Channel, Connector
 from zraft.wire.requests import Outcome, Reply, StatusRequest
@@ -32,6 +34,12 @@ class Stranger:
         client, *frames = self.clients.recv_multipart()
         request = Codec(OWN, "n1", 1).decode(frames, REQUEST_KINDS).message
         self.clients.send_multipart([client, *Codec(OTHER, "n1", 1).encode(Reply(request.id, Outcome.REFUSED))])
+        assert channel.socket.poll(PATIENCE_S * 1_000)
+
+    def answer(self, channel: Channel, frames: list[bytes]) -> None:
+        """Answer the next request with `frames`, and wait until they have arrived."""
+        client, *_ = self.clients.recv_multipart()
+        self.clients.send_multipart([client, *frames])
         assert channel.socket.poll(PATIENCE_S * 1_000)
 
 
@@ -73,3 +81,20 @@ def test_events_of_another_cluster_are_dropped(stranger: Stranger) -> None:
         eventually("a connection", lambda: subscription.questions.send(StatusRequest(0)))
         stranger.refuse(subscription.questions)
         assert not published()
+
+
+def test_reply_of_another_node_is_a_mistake(stranger: Stranger, monkeypatch) -> None:
+    monkeypatch.setitem(misled, "n2", "nobody")  # So that the entry is removed after the test.
+    with closing(Channel(stranger.connector, stranger.endpoints[0], "n2")) as channel:
+        id = eventually("a connection", lambda: channel.send(StatusRequest(0)))
+        stranger.answer(channel, Codec(OWN, "n1", 1).encode(Reply(id, Outcome.REFUSED)))
+        assert channel.receive() == Reply(id, Outcome.REFUSED, message="has an address that leads to n1")
+        assert channel.mistake.reached == misled["n2"] == "n1"
+
+
+def test_invalid_reply_is_a_mistake(stranger: Stranger) -> None:
+    with closing(Channel(stranger.connector, stranger.endpoints[0])) as channel:
+        eventually("a connection", lambda: channel.send(StatusRequest(0)))
+        stranger.answer(channel, [b"no reply"])
+        assert channel.receive() is None
+        assert isinstance(channel.mistake, ProtocolError)

@@ -5,8 +5,11 @@ from collections.abc import Iterator
 import pytest
 from loguru import logger
 
+from tests.wire.wires import CLUSTER_ID, Ends
 from zraft.node.network.transport import REJECTED_EVERY_MS, Rejections
+from zraft.wire.codec import Codec
 from zraft.wire.events import Event, Publisher
+from zraft.wire.generations import ORIGINAL, Presence, Side
 
 
 @pytest.fixture
@@ -69,3 +72,14 @@ def test_rejections_are_logged_without_publisher(lines: list[str]) -> None:
     rejected = Rejections(lambda: 5.0)
     rejected("event", "why")
     assert lines == ["dropped 1 messages on the event socket so far; last reason: why"]
+
+
+def test_presence_of_another_cluster_is_dropped_without_a_rejection(ends: Ends) -> None:
+    station = ends.one()
+    peer = ends.as_peer(station)
+    strange, own = (Presence(number, Side(ORIGINAL, None, ()), "") for number in (1, 2))
+    peer.send_multipart(Codec(CLUSTER_ID + 1, "n2", 7).encode(strange))
+    peer.send_multipart(Codec(CLUSTER_ID, "n2", 7).encode(own))
+    station.until("a presence arrives", lambda: station.peers)
+    assert station.peers == [("n2", own)]
+    assert not station.rejected
