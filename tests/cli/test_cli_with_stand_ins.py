@@ -38,6 +38,13 @@ def settings(tmp_path):
     return config.load(tmp_path / "cluster.yaml", text=NODES, env={})
 
 
+@pytest.fixture
+def config_file(tmp_path):
+    file = tmp_path / "cluster.yaml"
+    file.write_text(NODES)
+    return file
+
+
 def client_of(command, monkeypatch):
     """Return the stand-in that a command's module gets as its client."""
     kind = MagicMock()
@@ -339,11 +346,10 @@ def test_controls_offer_faults_only_for_a_target(monkeypatch, targets, line):
     assert controls.Controls(None).line(scene, node) == line
 
 
-def test_unit_of_a_gateway_runs_the_gateway_of_the_local_node(settings, monkeypatch, capsys):
-    monkeypatch.setattr(service, "load_config", lambda _: settings)
-    service.unit(gateway=True, listen="127.0.0.1:4")
+def test_unit_of_a_gateway_runs_the_gateway_of_the_local_node(config_file, capsys):
+    service.unit(config_file=config_file, gateway=True, listen="127.0.0.1:4")
     assert capsys.readouterr().out == service.gateway_unit_text(
-        settings, "n1", {"--listen": "127.0.0.1:4"}, insecure=False
+        config.load(config_file), "n1", {"--listen": "127.0.0.1:4"}, insecure=False
     )
 
 
@@ -352,14 +358,13 @@ def test_unit_of_a_gateway_runs_the_gateway_of_the_local_node(settings, monkeypa
     [("ZRAFT_HOOKS_GRACE_MS", True), ("ZRAFT_LOG_LEVEL", False), ("/cluster.yaml:1", False), (None, False)],
     ids=["unset variable", "set variable", "file", "stopped node"],
 )
-def test_unit_notes_a_variable_that_only_the_running_node_has(settings, monkeypatch, capsys, origin, is_noted):
+def test_unit_notes_a_variable_that_only_the_running_node_has(config_file, monkeypatch, capsys, origin, is_noted):
     reports = {"n1": Report("", {"some.key": Setting(1, origin)})} if origin else {}
     monkeypatch.delenv("ZRAFT_HOOKS_GRACE_MS", raising=False)
     monkeypatch.setenv("ZRAFT_LOG_LEVEL", "info")
-    monkeypatch.setattr(service, "load_config", lambda _: settings)
     monkeypatch.setattr(service.drift, "running", lambda _: {})
     monkeypatch.setattr(service.drift, "local_reports", lambda *_: reports)
-    service.unit()
+    service.unit(config_file=config_file)
     printed = capsys.readouterr()
-    assert printed.out == service.unit_text(settings, "n1", None)
+    assert printed.out == service.unit_text(config.load(config_file), "n1", None)
     assert (f"n1 runs with some.key from {origin}, which the unit lacks" in printed.err) == is_noted
