@@ -145,7 +145,7 @@ def test_replaced_march_is_exit_code_1(shell: Shell, fakes: Fakes, cluster: Fake
 
 def test_march_without_status_is_reported_as_running(shell: Shell, cluster: FakeCluster) -> None:
     cluster.behaviour = lambda _, request, __: "swallow" if isinstance(request, requests.Queries) else "serve"
-    shell.run("march --to 5 5 --timeout 0.3", code=3)
+    shell.run("march --to 5 5 --timeout 1", code=3)
     assert shell.said.startswith("the march continues; see zraft escort positions --watch, once a majority is up")
 
 

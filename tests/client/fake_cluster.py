@@ -28,6 +28,11 @@ SWALLOW = "swallow"
 MUTE = "mute"
 """Execute the request and drop the answer."""
 WAIT_S = 10.0
+PATIENCE_MS = 10_000
+"""How long clients wait for an answer before they ask again, so that they repeat no request on a busy machine.
+
+A test that needs a repetition uses the fixture `brisk`.
+"""
 _TICK_MS = 20
 
 
@@ -49,7 +54,7 @@ class Masked:
 class FakeCluster:
     """Fake nodes that share one state. One of them is the leader."""
 
-    def __init__(self, names: tuple[str, ...] = ("n1", "n2", "n3"), *, patience_ms: int = 300) -> None:
+    def __init__(self, names: tuple[str, ...] = ("n1", "n2", "n3"), *, patience_ms: int = PATIENCE_MS) -> None:
         self.directory = os.path.realpath(tempfile.mkdtemp(prefix="zf", dir="/tmp"))
         self.config = Config(
             nodes=tuple(Node(name, *(f"ipc://{self.directory}/{name}.{role}" for role in "pce")) for name in names),

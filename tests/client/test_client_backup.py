@@ -226,7 +226,7 @@ def test_late_answer_does_not_repeat_a_piece(cluster: FakeCluster, fetch: Callab
     came: list[int] = []
 
     def wakes() -> None:
-        cluster.wait_for(lambda: len(node.kept) >= 2)
+        cluster.wait_for(lambda: [request.offset for _, request, _ in node.kept].count(50) >= 2)
         node.hold = False
 
     def written(arriving: Iterator[BackupPiece]) -> BackupPiece:

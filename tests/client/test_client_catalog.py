@@ -189,6 +189,7 @@ def test_follower_redirects_catalog_calls_to_the_leader(cluster: FakeCluster, co
     assert {seen.node for seen in cluster.of(requests.Commands)} >= {"n2", "n3"}
 
 
+@pytest.mark.usefixtures("brisk")
 def test_retry_after_a_lost_answer_registers_once(cluster: FakeCluster, connect: Connect) -> None:
     catalog = connect().catalog
     catalog.topic.register("first")

@@ -47,6 +47,7 @@ def test_move_returns_its_step(client: Client) -> None:
     assert client.escort.positions()[0].position == (0, 0.001)
 
 
+@pytest.mark.usefixtures("brisk")
 def test_move_with_a_lost_answer_happens_once(
     fakes: Fakes, cluster: FakeCluster, connect: Callable[..., Client]
 ) -> None:

@@ -176,6 +176,7 @@ def test_interrupt_inside_the_loop_keeps_queued_calls(cluster: FakeCluster, conn
     assert len(sessions(cluster)) == 2, "the state of the old session is uncertain"
 
 
+@pytest.mark.usefixtures("brisk")
 def test_interrupt_inside_the_loop_fails_calls_under_way(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
     client = connect(timeout_s=60)
@@ -238,4 +239,4 @@ def test_call_times_out_while_others_are_under_way(cluster: FakeCluster, connect
     with pytest.raises(Unavailable):
         client.kv.get("a")
     thread.join(WAIT_S)
-    assert len(cluster.of(requests.Commands)) >= 2, "the command must be under way when the read fails"
+    cluster.wait_for(lambda: len(cluster.of(requests.Commands)) >= 2)

@@ -107,7 +107,7 @@ def test_calls_that_all_nodes_refuse_are_unavailable(cluster: FakeCluster, conne
     client = connect()
     client.kv.get("a")
     cluster.leader = None
-    kv = within(0.5, client)  # Enough time for several pauses, which double.
+    kv = within(ANSWER_S, client)  # Enough time for several pauses, which double.
     for future in (kv.submit_put("a", b"1"), kv.submit_get("a")):
         with pytest.raises(Unavailable, match="n1 n2 n3: does not lead"):
             future.result()
@@ -140,7 +140,7 @@ def test_unanswered_read_is_unavailable(cluster: FakeCluster, connect: Connect) 
     cluster.behaviour = lambda *_: SWALLOW
     with pytest.raises(Unavailable):
         within(SHORT_S, client).get("a")
-    assert len(cluster.of(requests.Queries)) > 1
+    cluster.wait_for(lambda: len(cluster.of(requests.Queries)) > 1)
 
 
 def test_command_without_a_session_is_unavailable(cluster: FakeCluster, connect: Connect) -> None:
@@ -150,7 +150,7 @@ def test_command_without_a_session_is_unavailable(cluster: FakeCluster, connect:
     cluster.behaviour = lambda *_: SWALLOW
     with pytest.raises(Unavailable):
         within(SHORT_S, client).put("a", b"1")
-    assert cluster.of(requests.OpenSession)
+    cluster.wait_for(lambda: cluster.of(requests.OpenSession))
     assert not cluster.of(requests.Commands)
 
 
@@ -193,6 +193,7 @@ def test_abandoned_batch_is_not_applied_after_the_next(cluster: FakeCluster, con
     with pytest.raises(OutcomeUnknown):
         within(SHORT_S, client).put("a", b"2")
     kv = within(5, client)
+    cluster.wait_for(lambda: leader.kept)
     overtaken, leader.kept = leader.kept, []
     leader.hold = False
     assert kv.put("a", b"3") == 2

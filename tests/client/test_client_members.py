@@ -212,6 +212,7 @@ def test_client_finds_a_leader_that_joined_later(grown: FakeCluster, monkeypatch
     client.close()
 
 
+@pytest.mark.usefixtures("brisk")
 def test_client_finds_a_leader_that_has_moved(grown: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wire, "LEARN_EVERY_S", 1_000)
     nodes = (

@@ -2,12 +2,13 @@
 
 import itertools
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 
-from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
+from tests.client.fake_cluster import MUTE, PATIENCE_MS, SERVE, FakeCluster
+from tests.support.awaiting import ANSWER_S
 from zraft.client.calls.call import Call
 from zraft.client.client import Client
 from zraft.client.transport.session import ClientSession
@@ -16,16 +17,6 @@ from zraft.wire import requests
 from zraft.wire.requests import From, Outcome, Reply
 
 Connect = Callable[..., Client]
-SHORT_S = 0.3
-PATIENT_S = 6.0
-
-
-@pytest.fixture
-def patient() -> Iterator[FakeCluster]:
-    """Return a cluster with a long election timeout, so that clients wait long for an answer."""
-    cluster = FakeCluster(patience_ms=int(PATIENT_S * 1_000))
-    yield cluster
-    cluster.close()
 
 
 def first_times(kind: type, count: int, behaviour: Any) -> Callable[..., Any]:
@@ -56,12 +47,12 @@ def test_client_follows_a_change_of_leader(cluster: FakeCluster, connect: Connec
 def test_circular_hints_do_not_cause_a_flood(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
     cluster.leader = "none of them"
-    kv = connect(timeout_s=SHORT_S).kv
+    kv = connect(timeout_s=ANSWER_S).kv
     for name, other in (("n1", "n2"), ("n2", "n1"), ("n3", "n1")):
         mislead(cluster, name, other)
     with pytest.raises(Unavailable):
         kv.put("a", b"1")
-    assert 5 < len(cluster.seen) < 100
+    assert 5 < len(cluster.seen) < 300 * ANSWER_S
 
 
 def mislead(cluster: FakeCluster, name: str, hint: str) -> None:
@@ -119,18 +110,18 @@ def test_late_answer_to_an_earlier_attempt_counts(cluster: FakeCluster, connect:
     assert future.result() == 2
 
 
-def test_client_leaves_a_stopped_leader_at_once(patient: FakeCluster) -> None:
-    patient.start()
-    with Client(patient.config, timeout_s=20) as client:
+def test_client_leaves_a_stopped_leader_at_once(cluster: FakeCluster) -> None:
+    cluster.start()
+    with Client(cluster.config, timeout_s=20) as client:
         client.kv.put("a", b"1")
-        patient.nodes["n1"].hold = True
+        cluster.nodes["n1"].hold = True
         future = client.kv.submit_put("a", b"2")
-        patient.wait_for(lambda: patient.nodes["n1"].kept)
-        patient.leader = "n2"
+        cluster.wait_for(lambda: cluster.nodes["n1"].kept)
+        cluster.leader = "n2"
         started = time.monotonic()
-        patient.stop("n1")
+        cluster.stop("n1")
         assert future.result() == 2
-        assert time.monotonic() - started < PATIENT_S / 2, (
+        assert time.monotonic() - started < PATIENCE_MS / 1_000 / 2, (
             "the client must not wait for an answer after the connection broke"
         )
 
