@@ -12,7 +12,7 @@ from scripts.compare.parallel_assignments import is_parallel
 PARALLEL = "parallel assignment"
 NESTED = "nested conditional expression"
 MULTIPLIED = "multiplication by a condition"
-_CONDITION = re.compile(r"_?(is|has|may|can|was|are|must|needs|with)_\w+|bool|any|all")
+_CONDITION = re.compile(r"_?(is|has|may|can|was|are|must|needs|with|adds)_\w+|stays|bool|any|all")
 EXCEPTIONS = {
     "Another thread, a signal handler or an interrupt could see the assignment half done.": """
         client.leases:Loss.follow
@@ -34,6 +34,7 @@ EXCEPTIONS = {
     "Data or the job depends on this code, and scripts/compare cannot prove that the plain form does the same.": """
         client.patterns.mirror:Mirror._follow
         client.patterns.other_work:leaving
+        hooks.guard.command:CommandGuard.serve
         hooks.guard.keeper_process:ActiveRun._handle_report
         hooks.guard.run_queue:RunQueue.ended
         hooks.guard.script_lease:GuardLeases.begin
@@ -56,6 +57,7 @@ EXCEPTIONS = {
         machines.replicated.codec.writer:Writer._factory_name
         machines.replicated.codec.writer:Writer._flatten
         machines.replicated.codec.writer:Writer._others
+        machines.replicated.codec.writer:Writer._scalars
         machines.replicated.codec.writer:Writer._sequences
         storage.data_directory:start_from
         storage.recovery:Recovery._replay_last
