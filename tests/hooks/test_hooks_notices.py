@@ -10,6 +10,7 @@ import pytest
 import zmq
 
 from tests.hooks.hooks_rig import DIED, PATIENCE_S, RELEASED, await_gone, lease, run_order
+from tests.support.ports import free_port
 from zraft.hooks.guard.notices import PATIENCE_MS, REPEATS_MS, Notices
 from zraft.wire.addressing import boot_id_towards
 from zraft.wire.codec import PEER_KINDS, Codec, Received
@@ -129,9 +130,11 @@ def test_living_node_is_not_announced_as_died(guard: Any, peer: Peer) -> None:
 
 
 def test_exiting_guard_sends_its_notices_first(start_node: Any, peer: Peer) -> None:
-    """The peer is slow to be there: it listens only after the node has died."""
-    endpoint = peer.endpoint
-    peer.socket.unbind(endpoint)
+    """The peer listens only after the node has died.
+
+    The node's pipes close a moment before its exit is complete. So the guard may announce `released` before `died`.
+    """
+    endpoint = f"tcp://127.0.0.1:{free_port()}"
     node = start_node()
     node.tell(peers_order(endpoint))
     node.tell(run_order(1, "leader", "/bin/sh", "-c", UP, office=lease(7)))
@@ -139,9 +142,8 @@ def test_exiting_guard_sends_its_notices_first(start_node: Any, peer: Peer) -> N
     node.kill()
     assert peer.hear(0.2) is None
     peer.socket.bind(endpoint)
-    received = peer.hear()
-    assert received is not None
-    assert received.message.secret == bytes.fromhex(DIED)
+    heard = iter(peer.hear, None)
+    assert bytes.fromhex(DIED) in (received.message.secret for received in heard)
     await_gone(node.guard)
 
 
