@@ -100,7 +100,12 @@ def test_old_cluster_with_all_parts_works_after_the_installation(cluster):
         client.machine(agenda.Agenda, "agenda").book(agenda.meeting(0, 0))
         for number in range(40):
             client.kv.put(f"filler{number}", bytes(100_000))
-    eventually("the old nodes have a snapshot", lambda: all(cluster.statuses()[n].first_index > 1 for n in survivors))
+        # Only the second snapshot shortens the log, and when that is due depends on the size of the first.
+        eventually(
+            "the old nodes have shortened their logs",
+            lambda: all(cluster.statuses()[node].first_index > 1 for node in survivors),
+            step=lambda: client.kv.put("filler0", bytes(500_000)),
+        )
     cluster.run("snapshot", "save", "backup.snap")
     for number in range(3):  # The first gateway is old, and the old supervisor starts the others only now.
         assert json.loads(get(port + number, "/version"))
