@@ -74,7 +74,7 @@ def test_log_filter_of_a_failed_hook_passes_on_its_last_line(guard, mode, has_ad
 class Keeper:
     """A run in this process, with a stand-in for the processes of a hook that has just failed at the time 0."""
 
-    def __init__(self, monkeypatch, *, timeout_ms=None, leaves=True):
+    def __init__(self, monkeypatch, *, leaves=True, **changed):
         self.now = 0
         self.tree = Mock(started_ms=0, due_ms=inf, is_gone=not leaves, is_killed=False, exit=Exit(3, 0))
         self.tree.reap.return_value = self.tree.exit
@@ -83,7 +83,7 @@ class Keeper:
         monkeypatch.setattr(run_module, "spawn", lambda _: Mock(channel=None))
         monkeypatch.setattr(run_module, "ProcessTree", Mock(return_value=self.tree))
         monkeypatch.setattr(run_module, "LEFT_AFTER_MS", inf)
-        self.run = run_module.Run(order("/start", timeout_ms=timeout_ms), Mock(), Mock())
+        self.run = run_module.Run(order("/start", **changed), Mock(), Mock())
         self.has_processes = self.run.reap()
 
     def signals_until(self, now):
@@ -108,6 +108,10 @@ def test_failed_hook_without_leftovers_is_over_at_once(monkeypatch):
     assert not Keeper(monkeypatch, leaves=False).has_processes
 
 
+def test_leftovers_of_an_ignored_failure_get_no_signal(monkeypatch):
+    assert Keeper(monkeypatch, on_failure=OnFailure.IGNORE).signals_until(9_000) == 0
+
+
 def test_lease_deadline_cuts_that_second_short(monkeypatch):
     keeper = Keeper(monkeypatch)
     keeper.run.deadline_ms = 200
@@ -127,7 +131,7 @@ def test_order_cuts_that_second_short(monkeypatch, reason, grace_ms, kill_at):
 def test_ignored_failure_leaves_the_daemon(guard):
     guard.process.tell(order("/bin/sh", "-c", f"{LAUNCH}; exit 3", on_failure=OnFailure.IGNORE))
     guard.until("exited", seq=1, exit_code=3)
-    guard.never("ended", 0.6)
+    guard.never("ended", 1.6)  # The leftovers of any other failure are ended after a second.
     assert alive(int(guard.lines(1)[0]))
 
 
