@@ -41,7 +41,7 @@ MISTAKES = {
     "a restart frees a pledge": ("self.identity = identity", "self.identity = replace(identity, pledge=None)"),
     "a second pledge replaces the first": ("self.identity.pledge is None:", "not self._proposes():"),
     "a pledge to an earlier proposal counts": ("each.pledge == proposal", "each.pledge and each.pledge.initial_voters == proposal.initial_voters"),
-    "pledges are carried over to the next proposal": ("= {me.node}, now_ms", "= self._pledged | {me.node}, now_ms"),
+    "pledges are carried over to the next proposal": ("self._pledged = {me.node}", "self._pledged |= {me.node}"),
     "a majority of the pledges is enough": ("self._pledged.issuperset(proposal.initial_voters)", "len(self._pledged) > len(proposal.initial_voters) / 2"),
     "a proposer never gives up": ("if now_ms >= self._give_up_at or listed not in ((), pledge.initial_voters):", "if False:"),
     "proposals have the same number": ("me.given_up + 1", "1"),
