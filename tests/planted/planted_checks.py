@@ -23,8 +23,11 @@ HISTORIES = 100
 """Number of random histories of Raft cores."""
 POWER_OFF_SEEDS = 60
 """Number of simulated clusters with a power-off hook."""
-_FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/\S+\.py(?:::\w+)*::test.*?)(?: - (.*))?$", re.MULTILINE)
-"""A file or class that cannot be collected does not match, since none of its tests has run."""
+_FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/\S+\.py(?:::\w+)*::(?:test|runTest).*?)(?: - (.*))?$", re.MULTILINE)
+"""A file or class that cannot be collected does not match, since none of its tests has run.
+
+The test of one of Hypothesis's state machines is called ``runTest``.
+"""
 _HISTORY = re.compile(r"test_random_history\[(\d+)\]")
 _SEED = re.compile(r"^seed (\d+) fails, the (\d+)th: (.*)\n(.*)$", re.MULTILINE)
 

@@ -61,6 +61,7 @@ def test_finding_of_a_test_has_its_name() -> None:
     finding = CHECKS["replica"].read("1 failed\nERROR tests/replica/test_replica_order.py::test_order - KeyError\n")
     assert finding is not None
     assert finding.replay == "python -m pytest 'tests/replica/test_replica_order.py::test_order'"
+    assert CHECKS["storage"].read("FAILED tests/storage/test_storage_life.py::TestALife::runTest - Lost\n") is not None
     assert CHECKS["replica"].read("243 passed in 13.87s\n") is None
 
 
