@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, Led
+from tests.cluster.cluster_rig import NODES, Cluster, Led
 from tests.promises.promises_harm import Harm, Victim, node_killed, node_stopped
 from tests.promises.promises_ledger import Ledger
 from tests.support.awaiting import SOON_S, eventually
@@ -50,13 +50,25 @@ def running(cluster: Cluster, place: Sandbox) -> Iterator[Ledger]:
 
 
 def steady(cluster: Cluster, ledger: Ledger) -> Led:
-    """Wait until all nodes follow one leader whose script is running; return the leader."""
+    """Wait until all nodes follow one leader whose script is running, and know its lease; return the leader.
+
+    The followers learn with the next heartbeat that the lease is committed. Until then they cannot verify a notice of
+    the leader's death, and wait for an election timeout.
+    """
 
     def found() -> Led | None:
         led = cluster.await_leader()
         return led if any(line.what == "leader" and line[2:4] == led for line in ledger.lines) else None
 
-    return eventually("the script of the leader of all runs", found, SOON_S)
+    led = eventually("the script of the leader of all runs", found, SOON_S)
+    committed = cluster.statuses(led.node, wait_s=SOON_S)[led.node].commit_index
+
+    def all_have_applied() -> bool:
+        statuses = cluster.statuses()
+        return all(node in statuses and statuses[node].last_applied >= committed for node in NODES)
+
+    eventually("all nodes have applied the lease", all_have_applied, SOON_S)
+    return led
 
 
 def next_scripts(cluster: Cluster, place: Sandbox, harm: Harm) -> list[float]:
