@@ -59,6 +59,7 @@ class Cluster:
             self.run("key", "create", "writer", "--role", "write", "--output", self.config)
         self.client = self.connect()
         self.client.kv.put("ready", b"")
+        self._lasting_processes = len(family_of([self.supervisor]))
 
     def _configure_tcp(self, nodes: int, *, is_encrypted: bool) -> None:
         ports = itertools.count(FIRST_PORT + 100 * is_encrypted)
@@ -88,6 +89,11 @@ class Cluster:
     def all_s(self) -> float:
         """Return the processor time of all processes of the cluster, and of this one."""
         return processor_s([self.supervisor]) + time.process_time()
+
+    def await_snapshots(self) -> None:
+        """Wait until no process writes a snapshot. Writers have a low priority, so they outlast the puts."""
+        while len(family_of([self.supervisor])) > self._lasting_processes:
+            time.sleep(0.05)
 
     def put(self, count: int, keys: int) -> int:
         """Put `count` values into `keys` keys, each once an earlier put is answered; return the store's revision."""
@@ -146,6 +152,7 @@ def old(cluster: Cluster, size: int) -> Figures:
     """Node's µs to read a key `size` revisions ago: alternately a changed, an unchanged and a missing key."""
     cluster.client.kv.put("still", VALUE)
     revisions = itertools.count(cluster.put(size + 1_000, size // 2) - size)
+    cluster.await_snapshots()
     keys = [b"key/%07d" % 5, b"still", b"none"] * 4
     while True:
         yield each_us(
@@ -194,12 +201,10 @@ def turns(cluster: Cluster, size: int) -> Figures:
 
 def put(cluster: Cluster, size: int) -> Figures:
     """All processes' µs for a put into one of so many keys, with 256 in flight and a full history."""
-    lasting = len(family_of([cluster.supervisor]))
 
     def work(count: int) -> None:
         cluster.put(count, size)
-        while len(family_of([cluster.supervisor])) > lasting:  # Snapshots are written with a low priority.
-            time.sleep(0.05)
+        cluster.await_snapshots()
 
     work(size + 150_000)
     while True:
