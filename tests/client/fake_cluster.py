@@ -31,7 +31,8 @@ WAIT_S = 10.0
 PATIENCE_MS = 10_000
 """How long clients wait for an answer before they ask again, so that they repeat no request on a busy machine.
 
-A test that needs a repetition uses the fixture `brisk`.
+A test that needs a repetition uses the fixture `brisk`. A test that stops a node gives its calls a timeout well above
+this time: for a moment after a connection has broken, ZeroMQ can still accept a request for it, and lose it.
 """
 _TICK_MS = 20
 

@@ -256,7 +256,7 @@ def test_members_reads_no_connection_that_an_answer_of_the_same_poll_has_replace
 
 def test_client_learns_new_nodes_before_the_old_ones_leave(grown: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     grown.leader = "n1"
-    client = Client(old(grown))
+    client = Client(old(grown), timeout_s=PATIENCE_S)
     client.kv.put("key", b"1")
     assert set(client.topology().endpoints) == {"n1", "n2", "n3"}
     monkeypatch.setattr(wire, "LEARN_EVERY_S", 0.0)
@@ -274,7 +274,7 @@ def test_members_remembers_the_endpoints_of_members(grown: FakeCluster) -> None:
     n4 = grown.config.node("n4")
     members = (Member("n4", "voter", True, None, None, 7, True, False, Endpoints(n4.peer, n4.client, n4.events)),)
     Script(grown, Reply(0, Outcome.DONE, msgspec.to_builtins(Members("n4", 1, 7, False, members))))
-    client = Client(old(grown))
+    client = Client(old(grown), timeout_s=PATIENCE_S)
     assert client.members.list().leader == "n4"
     grown.stop("n1", "n2", "n3")
     assert client.members.list().leader == "n4"
@@ -283,7 +283,7 @@ def test_members_remembers_the_endpoints_of_members(grown: FakeCluster) -> None:
 
 def test_client_finds_the_leader_after_a_lost_connection(grown: FakeCluster) -> None:
     """The connection breaks before the node has reported the leader's endpoint. Another node reports it."""
-    client = Client(old(grown))
+    client = Client(old(grown), timeout_s=PATIENCE_S)
     grown.nodes["n1"].hold = True
     write = client.kv.submit_put("key", b"value")
     grown.wait_for(lambda: grown.nodes["n1"].kept or grown.store.revision)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.client.fake_cluster import SWALLOW, FakeCluster, Masked
-from tests.support.awaiting import eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client
 from zraft.errors import ClusterReplaced, OutcomeUnknown, Unavailable
 from zraft.machines.kv.store import KeyValueStore
@@ -76,7 +76,7 @@ def test_nodes_that_are_down_for_a_moment_are_waited_for(cluster, connect, monke
 
 def test_client_goes_on_when_its_cluster_is_back(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
-    client = connect()
+    client = connect(timeout_s=PATIENCE_S)
     client.kv.put("a", b"1")
     cluster.leader = None
     belong_to(cluster, 7, *cluster.nodes)
@@ -104,7 +104,7 @@ def test_no_refusal_is_lost_while_connections_are_made_again(cluster, connect, m
 
 def test_write_that_the_old_cluster_has_got_stays_unknown(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
-    client = connect(timeout_s=20)
+    client = connect(timeout_s=PATIENCE_S)
     client.kv.put("a", b"1")
     cluster.behaviour = lambda *_: SWALLOW
     put = client.kv.submit_put("a", b"2")
@@ -114,7 +114,7 @@ def test_write_that_the_old_cluster_has_got_stays_unknown(cluster: FakeCluster, 
     belong_to(cluster, 7, *cluster.nodes)
     cluster.start()
     with pytest.raises(OutcomeUnknown, match="restored or replaced"):
-        put.result(10)
+        put.result()
 
 
 @pytest.mark.parametrize("old_writes", [1, 2, 5])

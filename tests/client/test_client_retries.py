@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.client.fake_cluster import MUTE, PATIENCE_MS, SERVE, FakeCluster
-from tests.support.awaiting import ANSWER_S
+from tests.support.awaiting import ANSWER_S, PATIENCE_S
 from zraft.client.calls.call import Call
 from zraft.client.client import Client
 from zraft.client.transport.session import ClientSession
@@ -141,7 +141,7 @@ def test_client_leaves_a_paused_leader_despite_hints(cluster: FakeCluster, conne
 
 def test_client_reconnects_to_a_restarted_cluster(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
-    kv = connect(timeout_s=10).kv
+    kv = connect(timeout_s=PATIENCE_S).kv
     kv.put("a", b"1")
     cluster.stop()
     future = kv.submit_put("a", b"2")

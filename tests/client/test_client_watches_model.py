@@ -261,7 +261,7 @@ def test_revision_in_parts_outlasts_an_interruption(
 ) -> None:
     """Only its first part has arrived by then."""
     monkeypatch.setattr(changes, "NEWS_BYTES_MAX", 30)
-    kv, wanted = connect().kv, [b"%d" % number for number in range(10)]
+    kv, wanted = connect(timeout_s=PATIENCE_S).kv, [b"%d" % number for number in range(10)]
     cluster.leader, cluster.is_telling_rest = "n2", False
     opened = [kv.watch(prefix="a/")]
     kv.transaction(then=[Put(b"a/" + value, value) for value in wanted])
