@@ -104,7 +104,7 @@ def test_no_refusal_is_lost_while_connections_are_made_again(cluster, connect, m
 
 def test_write_that_the_old_cluster_has_got_stays_unknown(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
-    client = connect(timeout_s=PATIENCE_S)
+    client = connect(timeout_s=2 * PATIENCE_S)
     client.kv.put("a", b"1")
     cluster.behaviour = lambda *_: SWALLOW
     put = client.kv.submit_put("a", b"2")
@@ -114,7 +114,7 @@ def test_write_that_the_old_cluster_has_got_stays_unknown(cluster: FakeCluster, 
     belong_to(cluster, 7, *cluster.nodes)
     cluster.start()
     with pytest.raises(OutcomeUnknown, match="restored or replaced"):
-        put.result()
+        put.result(PATIENCE_S)
 
 
 @pytest.mark.parametrize("old_writes", [1, 2, 5])
