@@ -79,7 +79,8 @@ def test_stop_waits_for_a_stubborn_job_on_a_host_that_is_cut_off(bridge):
         host.zraft("leader", "--transfer", name)
     await_verdict(site.holder, "DEGRADED", "zraft job start")
     assert site.runs() == before and not processes_of_job(bridge)
-    node = json.loads(host.zraft("job", "start", "--json", "--watch", "0.5"))["node"]
+    output = host.zraft("job", "start", "--json", "--watch", "0.5")
+    node = json.loads(output.splitlines()[-1])["node"]  # Notes from stderr may come before it.
     assert site.runs() == [*before, node]
 
 
