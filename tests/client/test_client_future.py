@@ -154,11 +154,12 @@ def test_as_completed_yields_it_once_whenever_it_begins(line: int, has_condition
             waiting.join(0.02)
         return trace
 
+    before = sys.gettrace()
     sys.settrace(trace)
     try:
         first.set_result(1)
     finally:
-        sys.settrace(None)
+        sys.settrace(before)
     if waiting.ident is None:
         waiting.start()
     eventually("it has the first one", lambda: found)
