@@ -1,7 +1,7 @@
 """The supervisor: one event loop that starts, polls, restarts and stops the nodes of a host.
 
 Each turn of the loop handles what has arrived: output and exits of the nodes, their status replies, signals and
-commands. The only other thread writes to the terminal.
+commands. Other threads write to the terminal and the process log, and ask members that the configuration lacks.
 """
 
 import math
