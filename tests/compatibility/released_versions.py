@@ -46,8 +46,10 @@ V0_18 = "f2ca92e2"
 """It has the same data format."""
 V0_19 = "4e9455b6"
 """It has the same data format."""
-V0_20 = LATEST = "05e57d92"
+V0_20 = "05e57d92"
 """It has the same data format."""
+LATEST = "a17d1eee"
+"""The previous release, 0.21. It has the same data format."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 _RECORDER = """
@@ -78,7 +80,7 @@ def unpack(commit: str, place: Path, *more: str, runs_commands: bool = True) -> 
     subprocess.run(
         ["tar", "-x", "--no-same-owner", "--no-same-permissions"], input=archive.stdout, cwd=place, check=True
     )
-    if runs_commands and commit not in (V0_13, V0_14, V0_15, V0_16, V0_17, V0_18, V0_19, V0_20):
+    if runs_commands and commit not in (V0_13, V0_14, V0_15, V0_16, V0_17, V0_18, V0_19, V0_20, LATEST):
         _add_old_typer(place)
     return place
 
