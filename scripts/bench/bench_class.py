@@ -39,7 +39,7 @@ from bench_clusters import free_ports, run
 from bench_snapshots import STATES, snapshot_ms
 
 import zraft
-from zraft.client.load import Speed, median  # The released path: --against runs this file with older commits.
+from zraft.client.admin.load import Speed, median
 
 NODES = 3
 KEYS = [f"key{number}" for number in range(1_000)]

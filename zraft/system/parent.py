@@ -45,22 +45,3 @@ def _follow(parent: int) -> None:
     while os.getppid() == parent:
         time.sleep(LOOK_EVERY_S)  # POSIX has no notification for the end of a parent.
     os.kill(os.getpid(), signal.SIGKILL)
-
-
-def parent_pidfd() -> int | None:
-    """Return a descriptor that becomes readable when the parent ends; None if it has already ended.
-
-    It is for programs that import it from `zraft.linux`, and raises OSError on a system without such descriptors.
-    """
-    parent = os.getppid()
-    pidfd_open = getattr(os, "pidfd_open", None)
-    if pidfd_open is None:
-        raise OSError(errno.ENOSYS, "this Python lacks pidfd_open")
-    try:
-        descriptor: int = pidfd_open(parent)
-    except ProcessLookupError:
-        return None
-    if os.getppid() == parent:
-        return descriptor
-    os.close(descriptor)
-    return None

@@ -1,5 +1,0 @@
-"""Alias of `calls.caller`: a released import path."""
-
-from zraft.client.calls.caller import Caller
-
-__all__ = ["Caller"]
