@@ -28,7 +28,8 @@ def pretend(monkeypatch: pytest.MonkeyPatch, *, paused=True, holder=HOLDER, here
         return SimpleNamespace(message=node, result={"node": node, "nodes": rows, "changes": {}, "notes": []})
 
     leader = replace(status("b", "leader", 2, "b", commit=9), office=LeaseView("a", 1, 0, False, paused=paused))
-    monkeypatch.setattr(restart.ControlClient, "of", lambda settings: nullcontext(SimpleNamespace(ask=ask)))
+    control = SimpleNamespace(ask=ask, check_version=lambda timeout_s: None)
+    monkeypatch.setattr(restart.ControlClient, "of", lambda settings: nullcontext(control))
     monkeypatch.setattr(restart.drift, "running", lambda settings: {"a": holder, "b": leader})
     monkeypatch.setattr(restart, "ask_statuses", lambda *given, settings: {})
     return verbs

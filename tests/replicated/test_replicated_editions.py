@@ -20,9 +20,8 @@ from zraft.machines.replicated.interface import interface_of
 from zraft.machines.schemas import missing_from
 from zraft.machines.snapshot_format import contents
 from zraft.machines.state import Machines
-from zraft.raft import follower
 from zraft.raft.types import FEATURE_LEVEL, Endpoints, Entry, EntryKind, Schema
-from zraft.wire.requests import Answer, Batch, Commands, Joining, MembershipChange, Outcome, Queries
+from zraft.wire.requests import Answer, Batch, Commands, JobStopRequest, Joining, MembershipChange, Outcome, Queries
 
 pytestmark = pytest.mark.medium
 
@@ -367,7 +366,8 @@ def test_node_that_joins_with_an_old_class_says_so_and_never_votes() -> None:
 
 def test_machine_with_data_of_an_older_zraft_is_not_left_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     """The level must not rise while a member lacks it: the next snapshot would be without it."""
-    monkeypatch.setattr(follower, "FEATURE_LEVEL", feature_level.OWN_MACHINES - 1)
+    monkeypatch.setattr("zraft.replica.upgrades.feature_level.FEATURE_LEVEL", feature_level.OWN_MACHINES - 1)
+    monkeypatch.setattr("zraft.replica.upgrades.feature_level.FEATURE_LEVEL_MIN", feature_level.OWN_MACHINES - 1)
     cluster = Changing(Plain, Plain, Plain)
     cluster.lead("n1")
     cluster["n3"].kill()
@@ -381,6 +381,8 @@ def test_machine_with_data_of_an_older_zraft_is_not_left_behind(monkeypatch: pyt
     assert cluster["n1"].machines.feature_level == feature_level.OWN_MACHINES - 1
     with pytest.raises(InvalidRequest, match="it is missing on n3"):
         cluster.raw(b"")
+    refusal = cluster.call(cluster["n1"], JobStopRequest(0, True))
+    assert refusal.outcome == Outcome.INVALID and "not finished: " in refusal.message and "on n3" in refusal.message
     cluster.heal()
     cluster.change(Plain, "n3")
     assert cluster["n1"].machines.feature_level == FEATURE_LEVEL

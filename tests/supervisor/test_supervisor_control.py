@@ -1,5 +1,6 @@
 """The control socket of the supervisor, and the tasks that carry out its requests."""
 
+import json
 import socket as sockets
 import threading
 import time
@@ -25,7 +26,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.files import Lock
-from zraft.supervisor.commands import Answer, Steps, Task, Wait
+from zraft.supervisor.commands import COMMANDS, Answer, Steps, Task, Wait
 from zraft.supervisor.control import ControlClient, ControlServer, ReceivedRequest, Request, decode_request, listens
 from zraft.system.descriptors import Bell
 from zraft.wire.sockets import SocketFactory
@@ -62,7 +63,38 @@ def answer(control: ControlServer, exit_code: int = 0, message: str = "done") ->
     assert control.socket.poll(5_000)
     asked = control.receive()
     assert asked is not None
-    control.reply(asked, exit_code=exit_code, message=message, result={"verb": asked.request.verb})
+    if asked.request.verb == "version":
+        control.reply(asked)
+        answer(control, exit_code, message)
+    else:
+        control.reply(asked, exit_code=exit_code, message=message, result={"verb": asked.request.verb})
+
+
+def answer_as(control: ControlServer, version: dict[str, str]) -> str:
+    """Answer one request as another version does; return its verb."""
+    assert control.socket.poll(5_000)
+    asked = control.receive()
+    reply = {"id": asked.request.id, "pid": 1, "exit_code": 2 if asked.request.verb == "version" else 0, **version}
+    control.socket.send_multipart([asked.identity, json.dumps(reply).encode()])
+    return asked.request.verb
+
+
+@pytest.mark.parametrize(("version", "named"), [({}, "an older zraft"), ({"version": "9.0.0"}, "zraft 9.0.0")])
+@pytest.mark.parametrize("verb", sorted(COMMANDS.keys() - {"status", "down"}))
+def test_supervisor_of_another_version_gets_no_command(control, endpoint, verb, version, named):
+    with ThreadPoolExecutor() as pool, ControlClient(endpoint) as line:
+        asked = pool.submit(answer_as, control, version)
+        with pytest.raises(InvalidRequest, match=f"runs {named}, .* zraft cluster down, then zraft cluster up"):
+            line.ask(verb, "n1", timeout_s=5)
+    assert (asked.result(), control.receive()) == ("version", None)
+
+
+@pytest.mark.parametrize("verb", ["status", "down"])
+def test_supervisor_of_another_version_can_be_looked_at_and_stopped(control, endpoint, verb):
+    with ThreadPoolExecutor() as pool, ControlClient(endpoint) as line:
+        asked = pool.submit(answer_as, control, {})
+        assert line.ask(verb, timeout_s=5).pid == 1
+    assert asked.result() == verb
 
 
 def test_request_gets_reply(control: ControlServer, endpoint: str):
@@ -216,10 +248,11 @@ def test_silent_supervisor_leaves_outcome_unknown(
 ):
     monkeypatch.setattr("zraft.supervisor.control.GRACE_S", 0.05)
     with ControlClient(endpoint) as line:
-        with pytest.raises(OutcomeUnknown, match="kill may or may not"):
-            line.ask("kill", "n1", timeout_s=0)
-        with pytest.raises(Unavailable, match="does not answer"):
-            line.ask("status", timeout_s=0)
+        with pytest.raises(OutcomeUnknown, match="down may or may not"):
+            line.ask("down", timeout_s=0)
+        for verb in ("status", "kill"):  # The second is not sent before the version is known.
+            with pytest.raises(Unavailable, match="does not answer"):
+                line.ask(verb, timeout_s=0)
 
 
 def test_client_waits_for_starting_supervisor(control: ControlServer, endpoint: str, monkeypatch: pytest.MonkeyPatch):

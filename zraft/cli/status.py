@@ -24,6 +24,7 @@ from zraft.client.observe.findings import Level, Verdict
 from zraft.client.observe.roles import resolve_role
 from zraft.client.observe.verdict import judge
 from zraft.client.transport.status import (
+    about_old_leader,
     ask_all,
     ask_statuses,
     differences,
@@ -140,6 +141,7 @@ def status(
     if node is None or check or strict or node not in (each.id for each in config.nodes):
         config, answers = ask_patiently(config, entry_count, timeout)
         _note_unlisted(file_config, answers)
+        _note_old_leader(answers)
         verdict = judge(answers, processes_behind(config, answers)) if node is None or check or strict else None
         all_answers = answers
         answers = {name: answers[name] for name in chosen(config, [] if node is None else [node])}
@@ -176,6 +178,11 @@ def print_cluster(config: Config, answers: Answers, verdict: Verdict, *, wide: b
             print_wrapped(line)
         else:
             print(line)
+
+
+def _note_old_leader(answers: Answers) -> None:
+    if about := about_old_leader(answers.values()):
+        print_note(about)
 
 
 def _note_unlisted(written: Config, answers: Answers) -> None:
@@ -266,7 +273,7 @@ def as_json(
             shown["log"] = reported.get("log", [])
         nodes.append(shown)
     lease = newest_lease(answers)
-    # "office" is the released name of the script lease.
+    # "office" is the script lease.
     document = {"cluster": config.cluster.name, "nodes": nodes, "office": lease and msgspec.to_builtins(lease)}
     if verdict is not None:
         document["verdict"] = {**verdict.as_keys(), "serves": verdict.serves}

@@ -42,8 +42,8 @@ from zraft.raft.types import Endpoints, NodeId, Recovered
 from zraft.replica.environment import Clock
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.membership.autopilot import Discovery
-from zraft.storage import generation_file
-from zraft.storage.data_directory import refuse_if_unfinished, start_from
+from zraft.storage import generation_file, version_file
+from zraft.storage.data_directory import has_log, refuse_if_unfinished, start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
 from zraft.wire import names, splitbrain
@@ -61,16 +61,31 @@ FIRST_SOONER = 4
 
 
 def open_storage(config: Config, node_id: NodeId) -> Storage:
-    """Lock and read the node's data directory; raises like `refuse_if_unfinished` and `Storage.open`."""
-    refuse_if_unfinished(config.data_directory(node_id))
-    return Storage.open(
-        OsFileSystem(config.data_directory(node_id)),
+    """Lock and read the node's data directory.
+
+    Raises like `refuse_if_unfinished`, `refuse_beside_old_members` and `Storage.open`.
+    """
+    directory = config.data_directory(node_id)
+    refuse_if_unfinished(directory)
+    is_first_start = not version_file.is_current(directory)
+    if is_first_start and has_log(directory):
+        from zraft.node.first_start import refuse_beside_old_members  # noqa: PLC0415 - other starts are faster so
+
+        refuse_beside_old_members(config, node_id)
+    storage = Storage.open(
+        OsFileSystem(directory),
         cluster_id=config.cluster_id,
         node=node_id,
         segment_bytes=config.storage.segment_bytes,
         new_disk_id=lambda: secrets.token_hex(16),
         progress=every_second(logger.info),
     )
+    if is_first_start:
+        try:
+            version_file.write(directory)
+        except OSError as error:
+            logger.warning("cannot record this version, so the next start asks the members for theirs: {}", error)
+    return storage
 
 
 def read_mark(config: Config, node_id: NodeId) -> Mark:

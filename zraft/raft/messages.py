@@ -158,7 +158,7 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     is_unproven: bool = False
     """See `Policy.is_unproven`."""
     report: Report | None = None
-    """See `Policy.report`; None before version 0.15.0."""
+    """See `Policy.report`."""
 
 
 class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):
@@ -178,17 +178,17 @@ class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):
     busy: bool = False
     """The leader must not transfer leadership to the sender now, regardless of its priority."""
     version: str = ""
-    """The sender's version of zraft; empty from 0.1.0."""
+    """The sender's version of zraft."""
     python: str = ""
     """The version of Python in which it runs its state machines."""
     feature_level: int = 0
     """The newest feature level that it knows; see `FEATURE_LEVEL`."""
     compares: bool = False
-    """Whether it understands the messages by which nodes compare their states; from version 0.4.0 on."""
+    """Always true. A leader of 0.21 compares its state only with nodes that say so."""
     machines: Schemas | None = None
-    """The users' machines that it has; None before version 0.9.0."""
+    """The users' machines that it has."""
     report: Report | None = None
-    """See `Policy.report`; None before version 0.13.0."""
+    """See `Policy.report`."""
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, array_like=True):

@@ -17,6 +17,8 @@ NodeId = str
 
 FEATURE_LEVEL = 9
 """Rises with each change of the replicated state that older versions do not understand (`machines.feature_level`)."""
+FEATURE_LEVEL_MIN = 9
+"""The feature level that every member knows, unless its release is too old to take part (`zraft.releases`)."""
 
 
 class Schema(msgspec.Struct, frozen=True, array_like=True):

@@ -14,6 +14,7 @@ from zraft.raft.leader import Leader
 from zraft.raft.messages import CHUNK_BYTES_MAX
 from zraft.raft.progress import SLOW_BYTES_PER_MS, Progress
 from zraft.raft.types import Index, NodeId
+from zraft.text import one_line
 from zraft.wire.requests import StallReason
 
 STUCK_MS = 3_000.0
@@ -33,6 +34,8 @@ class _Mark(msgspec.Struct):
     is_refilled: bool = False
     """Whether the member has lost entries in this term, and has made no progress since."""
     is_stuck: bool = False
+    is_shut_out: bool = False
+    """Whether its release is too old, which the log has said."""
 
 
 class StallDetector:
@@ -71,6 +74,10 @@ class StallDetector:
             is_waiting = is_behind and self._gets_entries(node, leader)
             waited_ms = passed_ms if is_waiting else 0.0
             self._update(node, mark, waited_ms)
+            is_shut_out = progress is not None and progress.is_old_release
+            if is_shut_out and not mark.is_shut_out:
+                self._log("WARNING", _shut_out_line(node, leader))
+            mark.is_shut_out = is_shut_out
 
     def of(self, node: NodeId) -> StallReason | None:
         """Return why a member does not help this leader to commit; None if it helps, or if this node does not lead."""
@@ -92,8 +99,13 @@ class StallDetector:
         return {node: why.value for node in self._raft.memberships.current.members if (why := self.of(node))}
 
     def warnings(self) -> list[str]:
-        """Return a line for each member that is stuck."""
-        return [_stuck_line(node, mark) for node, mark in self._marks.items() if self.of(node) is StallReason.STUCK]
+        """Return a line for each member that is stuck, or is shut out for its release."""
+        leader = self._raft.role
+        if not isinstance(leader, Leader):
+            return []
+        stuck = [_stuck_line(node, mark) for node, mark in self._marks.items() if self.of(node) is StallReason.STUCK]
+        old = [node for node, each in leader.progress.items() if each.is_old_release]
+        return stuck + [_shut_out_line(node, leader) for node in old if self.of(node) is StallReason.TOO_OLD]
 
     def _gets_entries(self, node: NodeId, leader: Leader) -> bool:
         """Return whether a member can be expected to make progress: it answers, and the leader sends it entries."""
@@ -156,6 +168,11 @@ def _are_all_up_to_date(marks: dict[NodeId, _Mark], leader: Leader, last: Index)
         if mark.index != last or mark.progress is not leader.progress.get(node):
             return False
     return True
+
+
+def _shut_out_line(node: NodeId, leader: Leader) -> str:
+    version = one_line(leader.progress[node].version)
+    return f"{node} is shut out, since zraft {version} is too old for this cluster; stop it, upgrade it, and start it"
 
 
 def _stuck_line(node: NodeId, mark: _Mark) -> str:

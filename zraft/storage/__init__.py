@@ -15,7 +15,7 @@ The modules, in reading order:
 * `verify` reads a whole directory and does not stop at damage.
 * `write_queue` is the interface of the disk thread, and `filesystem` that of the disk.
 * `backup_file` opens a user's backup, and `generation_file` stores the generation after a disaster recovery.
-* `failures` has the error messages.
+* `version_file` notes which version has last used a directory, and `failures` has the error messages.
 
 The design rests on three rules:
 
@@ -42,6 +42,7 @@ The data directory (mode 0700) holds the log and, beside it, the node's event fi
     snapshots/              two snapshots, named by index in 16 digits or more and term: 0000000000000400-3.snap
     events/                 the event file: see `zraft.node.reporting.event_file`; the log neither reads nor needs it
     digests.json            of users' machines at the last clean stop: see `node.disk.digest_file`; not needed either
+    version                 the version of zraft that has last used it: see `version_file`; not needed either
     generation.json         only after a recovery, here or elsewhere: see `zraft.wire.generations`
     identity.json           only of identical replicas, with ``replica.lock`` and ``voted``: see `zraft.node.volume`
 

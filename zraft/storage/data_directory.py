@@ -16,7 +16,7 @@ from zraft.files import inherit_owner, keep_owner, make_directory
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, HardState, NodeId, Recovered, Snapshot, decode_membership
-from zraft.storage import failures
+from zraft.storage import failures, version_file
 from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.segments import serial_of
 from zraft.storage.wal import Storage
@@ -203,6 +203,7 @@ def beside(directory: Path, suffix: str) -> Iterator[OsFileSystem]:
                 inherit_owner(each)
             keep_owner(draft, directory)
             yield fs
+            version_file.write(draft)
         except BaseException:
             shutil.rmtree(draft, ignore_errors=True)
             raise

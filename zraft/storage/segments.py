@@ -35,7 +35,7 @@ FIRST_SERIAL: Final = 1
 # -- names -------------------------------------------------------------------------------------------------------------
 
 _NAME = re.compile(r"([0-9]{16,20})\.wal")
-_TRACES: Final = ("snapshots", "events", "hooks.lock")
+_TRACES: Final = ("snapshots", "events", "hooks.lock", "version")
 """Names that appear in a data directory only after its log was begun."""
 
 

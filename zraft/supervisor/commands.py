@@ -151,6 +151,12 @@ def steps(cluster: SupervisedCluster, request: Request) -> Steps:
     return command(cluster, request)
 
 
+def _version(cluster: SupervisedCluster, request: Request) -> Steps:
+    """Answer at once, without asking the nodes. Every reply has the version."""
+    yield from ()
+    return Answer("")
+
+
 def _status(cluster: SupervisedCluster, request: Request) -> Steps:
     yield from _poll(cluster)
     return Answer("", cluster.describe())
@@ -380,6 +386,7 @@ def _forget(cluster: SupervisedCluster, request: Request) -> Steps:
 
 
 COMMANDS: dict[str, Callable[[SupervisedCluster, Request], Steps]] = {
+    "version": _version,
     "status": _status,
     "wait": _wait,
     "answering": _answering,

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, Self
 import msgspec
 import zmq
 
+from zraft import __version__
 from zraft.config import Config
 from zraft.config.endpoints import relocated
 from zraft.config.secret import keyring_of
@@ -30,8 +31,10 @@ GRACE_S = 1.0
 """How much longer the client waits for an answer than the supervisor has to carry out the command."""
 STARTING_GRACE_S = 20.0
 """Replaces `GRACE_S` for a supervisor that is still starting, whose timeout begins only when it reads the request."""
-QUESTIONS = ("status", "wait", "answering", "gateways", "which")
+QUESTIONS = ("status", "wait", "answering", "gateways", "which", "version")
 """The verbs that change nothing."""
+_FOR_ANY_VERSION = ("status", "down")
+"""The verbs for a supervisor that was started before an upgrade: enough to look at it, and to stop it."""
 BAR_JOB = "bar-job"
 """The verb that keeps the nodes from starting the job for a few seconds. A command repeats it, so it is not logged."""
 _SERVER: SocketOptions = {
@@ -51,6 +54,10 @@ _ERRORS: dict[int, type[ZraftError]] = {
     4: OutcomeUnknown,
     5: StorageError,
 }
+
+
+class OtherVersion(InvalidRequest):
+    """The supervisor runs another version of zraft than the command."""
 
 
 class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -78,6 +85,8 @@ class Reply(msgspec.Struct, frozen=True):
     """One line about what was done, or why it failed."""
     result: Any = None
     """Data for the client; for `status` and `wait` a map."""
+    version: str = ""
+    """The supervisor's version of zraft; empty from 0.21."""
 
 
 class ReceivedRequest(NamedTuple):
@@ -146,7 +155,7 @@ class ControlServer:
 
     def reply(self, received: ReceivedRequest, *, exit_code: int = 0, message: str = "", result: object = None) -> None:
         """Send a reply, unless the client has disconnected."""
-        frame = _encode(Reply(received.request.id, os.getpid(), exit_code, message, result))
+        frame = _encode(Reply(received.request.id, os.getpid(), exit_code, message, result, __version__))
         try:
             self.socket.send_multipart([received.identity, frame], zmq.NOBLOCK)
         except zmq.ZMQError as error:
@@ -192,6 +201,8 @@ class ControlClient:
         self._watch = ConnectionWatch(self._socket, endpoint, keyring)
         names.connect(self._socket, endpoint, names.ANSWER_S)
         self._next_id = 0
+        self._version: str | None = None
+        """The supervisor's version; None until it has answered."""
 
     @classmethod
     def of(cls, config: Config) -> Self:
@@ -219,11 +230,33 @@ class ControlClient:
         ------
         ZraftError
             The command failed; the supervisor sends the exit code.
+        OtherVersion
+            The supervisor runs another version, and the verb needs the same one. Nothing was done.
         Unavailable
             No supervisor is running.
         OutcomeUnknown
             The supervisor did not answer.
         """
+        if starting is None and verb not in _FOR_ANY_VERSION:
+            self.check_version(timeout_s)
+        reply = self._exchange(verb, node, timeout_s, starting)
+        if reply.exit_code:
+            raise error_of(reply.exit_code, reply.message)
+        return reply
+
+    def check_version(self, timeout_s: float) -> None:
+        """Raise `OtherVersion` unless the supervisor runs this version; raises `Unavailable` like `ask`."""
+        if self._version is None:
+            self._exchange("version", None, timeout_s)  # Any reply will do, also that the verb is unknown.
+        if self._version != __version__:
+            other = f"zraft {self._version}" if self._version else "an older zraft"
+            raise OtherVersion(
+                f"the supervisor runs {other}, and this command is of {__version__}; first stop and start the cluster"
+                " on this host: zraft cluster down, then zraft cluster up"
+            )
+
+    def _exchange(self, verb: str, node: NodeId | None, timeout_s: float, starting: int | None = None) -> Reply:
+        """Send a request, and return its reply, which may report a failure."""
         if starting is None and not listens(self._endpoint):
             raise Unavailable("no cluster is running here; start one with: zraft cluster up")
         self._next_id += 1
@@ -231,8 +264,7 @@ class ControlClient:
         self._send(request)
         grace_s = GRACE_S if starting is None else STARTING_GRACE_S
         reply = self._await(request, time.monotonic() + timeout_s + grace_s, starting)
-        if reply.exit_code:
-            raise error_of(reply.exit_code, reply.message)
+        self._version = reply.version
         return reply
 
     def _send(self, request: Request) -> None:
@@ -270,7 +302,7 @@ def listens(endpoint: str) -> bool:
     """Return whether a process is listening at a control endpoint; a stale socket file does not count."""
     try:
         # The socket is located again each time, because a monitor may have started before the supervisor.
-        scheme, _, address = relocated(endpoint, os.environ).partition("://")
+        scheme, _, address = relocated(endpoint).partition("://")
         if scheme == "ipc":
             with sockets.socket(sockets.AF_UNIX, sockets.SOCK_STREAM) as probe:
                 probe.settimeout(1)

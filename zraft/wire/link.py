@@ -18,6 +18,7 @@ from typing import NamedTuple, cast
 import msgspec
 import zmq
 
+from zraft import __version__
 from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
@@ -27,7 +28,7 @@ from zraft.wire.addressing import Misdirected, OlderGeneration, OtherCluster, mi
 from zraft.wire.codec import REPLY_BYTES_MAX, REPLY_KINDS, Codec, new_boot_id
 from zraft.wire.generations import ORIGINAL, NewestSeen
 from zraft.wire.handshakes import Handshakes
-from zraft.wire.requests import Outcome, Reply, Request
+from zraft.wire.requests import Hello, OpenSession, Outcome, Reply, Request
 from zraft.wire.sockets import Socket, SocketFactory
 from zraft.wire.waiting import readable
 
@@ -40,8 +41,10 @@ ABSENT_S = 2.0
 _LONG_BYTES = 2_048
 """More traffic than this means that a long message is in transit.
 
-It exceeds the handshake of ZeroMQ, and the pings of a node before 0.13, which go on even while the node hangs.
+It exceeds the handshake of ZeroMQ.
 """
+_TELL_VERSION = (Hello, OpenSession)
+"""The requests by which a client tells its version, so that later releases can refuse one that is too old."""
 
 
 class Traffic(NamedTuple):
@@ -199,6 +202,8 @@ class Connector(SocketFactory):
 
     def encode(self, request: Request, batch: bytes | None) -> list[bytes]:
         """Return the frames of a request that only the newest generation seen carries out."""
+        if type(request) in _TELL_VERSION:
+            request = msgspec.structs.replace(request, version=__version__)
         newest = self.newest
         if newest is not None and newest.seen and newest.generation != self.codec.generation:
             self.codec = Codec(self.codec.cluster_id, self._source, new_boot_id(), newest.generation)

@@ -62,6 +62,7 @@ STORE_WARNED_FROM = 0.8
 MEMBERS_MAX = 64
 """Maximum number of nodes in each part of a membership change."""
 MemberName = Annotated[NodeId, msgspec.Meta(max_length=64)]
+Version = Annotated[str, msgspec.Meta(max_length=64)]
 
 
 # -- sessions, commands and queries ------------------------------------------------------------------------------------
@@ -76,12 +77,16 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     id: int
     unlisted: tuple[MemberName, int] | None = None
     """Id and boot id of the sender, if it is a replica that its cluster's DNS name does not resolve to."""
+    version: Version = ""
+    """The sender's version of zraft, which `link.Connector` fills in; empty from 0.21."""
 
 
 class OpenSession(msgspec.Struct, frozen=True, array_like=True):
     """Opens a session through the log (thesis §6.3); the result is its number, an int."""
 
     id: int
+    version: Version = ""
+    """As in `Hello`."""
 
 
 class CloseSession(msgspec.Struct, frozen=True, array_like=True):

@@ -1,8 +1,8 @@
-"""The feature level: raised once all members know it, and kept from nodes that do not."""
+"""The feature level: raised as soon as that is safe, and kept from nodes that do not."""
 
 import pytest
 
-from tests.replica.virtual_cluster import VirtualCluster
+from tests.replica.virtual_cluster import ELECTION_MS, VirtualCluster
 from tests.replica.virtual_members import at, found, listed, pretend_older
 from tests.replica.virtual_state import levels
 from zraft.errors import ConfigError, StorageError
@@ -17,36 +17,65 @@ from zraft.machines.kv.commands import (
     encode,
 )
 from zraft.machines.state import Machines
-from zraft.raft.types import FEATURE_LEVEL, Entry, EntryKind
-from zraft.wire.requests import Batch, Commands, Joining, MembershipChange, Outcome
+from zraft.raft.types import FEATURE_LEVEL, FEATURE_LEVEL_MIN, Entry, EntryKind
+from zraft.replica.upgrades.feature_level import AGREEING
+from zraft.wire.requests import Batch, Commands, DrainRequest, JobStopRequest, Joining, MembershipChange, Outcome
 
 PUT = Transaction([], [Write(b"a", b"1")], [])
 
 
-def test_level_rises_once_all_members_know_it() -> None:
-    """Until then, commands that need it are refused with the names of the members that lag; others work."""
+def test_new_cluster_with_a_member_down_rises_after_an_election_timeout() -> None:
+    """Until then, a client is told to ask again. It never gets the rules of level 0, which has no locks."""
     cluster = VirtualCluster()
-    for node in cluster.nodes.values():
-        node.start()
-        pretend_older(node) if node.id != "n1" else None
+    cluster["n1"].start()
+    cluster["n2"].start()
     leader = cluster.led()
     session = cluster.open_session(leader)
     reply = cluster.call(leader, Commands(0), cluster.batch(session, PUT))
-    older = ", ".join(sorted({"n2", "n3"} - {leader.id}))
-    (answer,) = reply.result
-    assert answer.startswith(b"\x01" + UNKNOWN_COMMAND.encode())
-    assert answer.endswith(f"some run an older version, or do not answer: {older}".encode())
+    assert (reply.outcome, reply.message) == (Outcome.REFUSED, AGREEING)
+    assert cluster.answered(cluster.read(leader, Range(b"a"))).message == AGREEING
+    cluster.run(ELECTION_MS[1] + 200)
+    (answer,) = cluster.call(leader, Commands(0), cluster.batch(session, PUT)).result
+    assert decode_transaction(answer[1:]).succeeded
+    cluster["n3"].start()
+    cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 3, "the third node has caught up")
+
+
+def test_level_stays_while_a_member_answers_that_does_not_know_it() -> None:
+    """Requests that need it are refused with the name of that member; others work."""
+    cluster = VirtualCluster()
+    cluster["n1"].start()
+    cluster["n2"].start()
+    leader = cluster.led()
+    cluster["n3"].start()
+    pretend_older(cluster["n3"], FEATURE_LEVEL_MIN - 1)
+    cluster.run(3_000)
+    session = cluster.open_session(leader)
+    why = "the upgrade of the cluster is not finished: n3 runs a version of zraft that is too old; stop and upgrade it"
+    (answer,) = cluster.call(leader, Commands(0), cluster.batch(session, PUT)).result
+    assert answer == f"\x01{UNKNOWN_COMMAND}; {why}".encode()
+    assert cluster.call(leader, JobStopRequest(0, True)).message == why
+    assert cluster.call(leader, DrainRequest(0, "n3", True)).message == why
     assert cluster.answered(cluster.put(leader, session, b"b")).result == [b"\x00\x01"]
     assert levels(cluster) == [0, 0, 0]
-    for id in ("n2", "n3"):
-        cluster[id].kill()
-        cluster.run(3_000)
-        cluster[id].start()
-        cluster.settled()
+    cluster["n3"].kill()
+    cluster.until(lambda: leader.machines.feature_level == FEATURE_LEVEL, "the others go on without n3")
+
+
+def test_level_above_the_minimum_waits_for_all_members(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zraft.replica.upgrades.feature_level.FEATURE_LEVEL_MIN", FEATURE_LEVEL - 1)
+    cluster = VirtualCluster()
+    cluster["n1"].start()
+    cluster["n2"].start()
+    cluster.run(5_000)
+    assert cluster.led().machines.feature_level == FEATURE_LEVEL - 1
+    cluster["n3"].start()
+    pretend_older(cluster["n3"], FEATURE_LEVEL - 1)
+    cluster.run(5_000)
+    assert levels(cluster) == [FEATURE_LEVEL - 1] * 3
+    cluster["n3"].kill()
+    cluster["n3"].start()
     cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")
-    leader = cluster.settled()
-    (answer,) = cluster.call(leader, Commands(0), cluster.batch(session, PUT)).result
-    assert (decode_transaction(answer[1:]).succeeded, decode_transaction(answer[1:]).revision) == (True, 2)
 
 
 def test_new_cluster_begins_at_revision_1() -> None:
@@ -99,16 +128,3 @@ def test_newer_level_stops_a_node_with_its_cure(monkeypatch: pytest.MonkeyPatch)
             act()
     with pytest.raises(StorageError, match="not a feature level"):
         feature_level.read(b"\xa1x")
-
-
-def test_level_rises_as_far_as_all_members_know() -> None:
-    cluster = VirtualCluster()
-    for node in cluster.nodes.values():
-        node.start()
-        pretend_older(node, 1)
-    cluster.until(lambda: levels(cluster) == [1, 1, 1], "all nodes have level 1")
-    leader = cluster.settled()
-    (answer,) = cluster.call(leader, Commands(0), cluster.batch(cluster.open_session(leader), PUT)).result
-    assert decode_transaction(answer[1:]).succeeded
-    cluster.run(3_000)
-    assert levels(cluster) == [1, 1, 1]

@@ -12,11 +12,12 @@ from typing import NamedTuple
 
 import msgspec
 
+from zraft import releases
 from zraft.client.transport.kept_channels import channels_for
 from zraft.client.transport.own_nodes import use_own_nodes
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
-from zraft.errors import ProtocolError
+from zraft.errors import InvalidRequest, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.system.clock import monotonic
@@ -131,6 +132,21 @@ def read_status(result: object) -> Status | None:
         return convert(result, Status)
     except msgspec.ValidationError:
         return None
+
+
+def about_old_leader(statuses: Iterable[Status | None]) -> str:
+    """Return what to do if the leader's release is too old for this version's commands; else an empty text."""
+    for status in statuses:
+        if status is not None and status.role == Role.LEADER and releases.is_old_release(status.version):
+            version = one_line(status.version)
+            return f"the leader {status.node} runs zraft {version}, too old for this command; {releases.FULL_STOP}"
+    return ""
+
+
+def refuse_old_leader(statuses: Iterable[Status | None]) -> None:
+    """Raise `InvalidRequest` if the leader's release is too old. It may misread a request, or not answer at all."""
+    if why := about_old_leader(statuses):
+        raise InvalidRequest(why)
 
 
 class Elected(NamedTuple):

@@ -39,6 +39,15 @@ def routing_id(node: NodeId, boot_id: int, endpoint: str = "") -> bytes:
     return whole if endpoint and len(whole) <= _ROUTING_ID_BYTES_MAX else short.encode()
 
 
+def addresses_of(config: Config, recorded: Mapping[NodeId, Endpoints]) -> Addresses:
+    """Return what finds the members' endpoints; `recorded` are those in ``membership.file``."""
+    listed = {node.id: Endpoints(node.peer, node.client, node.events) for node in config.nodes}
+    if config.discovery.dns is not None:
+        return FoundAddresses(listed, partial(endpoints_of, config), names.present)
+    urls = {node.id: node.http for node in config.nodes if node.http is not None}
+    return Addresses(listed, [node.id for node in config.nodes if node.join], urls, recorded)
+
+
 class PeerLinks:
     """The sockets that send to peers: one for each, and on tcp another for heartbeats.
 
@@ -173,12 +182,8 @@ class PeerMembership:
         on_change: Callable[[dict[NodeId, str]], None],
     ) -> None:
         self._file = MemberFile(config)
-        listed = {node.id: Endpoints(node.peer, node.client, node.events) for node in config.nodes}
-        urls = {node.id: node.http for node in config.nodes if node.http is not None}
-        self.addresses = Addresses(listed, [node.id for node in config.nodes if node.join], urls, self._file.recorded)
+        self.addresses = addresses_of(config, self._file.recorded)
         self.addresses.orders = self._file.orders
-        if config.discovery.dns is not None:
-            self.addresses = FoundAddresses(listed, partial(endpoints_of, config), names.present)
         self.clients: dict[NodeId, str] = {}
         """The client endpoint that every member has now; changed in place."""
         self._id = node_id

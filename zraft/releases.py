@@ -1,0 +1,17 @@
+"""The rule for rolling upgrades: a node serves beside nodes of the previous release, and of no older one."""
+
+import re
+
+PREVIOUS = "0.21"
+"""The oldest release whose nodes may run beside this one's. The data of every release still opens."""
+FULL_STOP = "stop all nodes, upgrade them, and start them again; see zraft help upgrading"
+"""How to upgrade from an older release."""
+
+
+def is_old_release(version: str) -> bool:
+    """Return whether a version, such as ``0.20.0``, is older than `PREVIOUS`; False if it is unknown."""
+    return bool(version) and _numbers(version) < _numbers(PREVIOUS)
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(each) for each in re.findall("[0-9]{1,9}", version)]
