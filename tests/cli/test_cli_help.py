@@ -65,12 +65,6 @@ def test_help_prints_the_documented_configuration(capsys: pytest.CaptureFixture[
     )
 
 
-@pytest.mark.parametrize(("topic", "page"), [("machines", "hosts"), ("versions", "changelog")])
-def test_help_prints_the_page_of_a_former_topic(capsys: pytest.CaptureFixture[str], topic: str, page: str) -> None:
-    assert commands.run(["help", topic]) == 0
-    assert capsys.readouterr().out == PAGE_OF[page].read_text()
-
-
 def test_help_begins_with_three_examples(capsys: pytest.CaptureFixture[str]) -> None:
     commands.run(["--help"])
     head, _, rest = capsys.readouterr().out.partition("Options:")

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.client.recorder import event
-from zraft.client.history import Candidacy, Election, merged_elections
+from zraft.client.history import Candidacy, ElectionRecord, merged_elections
 from zraft.machines.history import commands
 from zraft.raft.types import Ballot
 from zraft.wire.events import Event
@@ -55,14 +55,16 @@ def test_elections_with_and_without_a_leader() -> None:
         ],
     )
     assert found == [
-        Election(1, "n1", (winner("n1"),)),
-        Election(2, None, (lost("n2", "refused", 40), Candidacy("n3", "unknown", cause="transfer"))),
-        Election(3, "n2", (lost("n1", "another_leads"), winner("n2", "transfer", 70))),
+        ElectionRecord(1, "n1", (winner("n1"),)),
+        ElectionRecord(2, None, (lost("n2", "refused", 40), Candidacy("n3", "unknown", cause="transfer"))),
+        ElectionRecord(3, "n2", (lost("n1", "another_leads"), winner("n2", "transfer", 70))),
     ]
 
 
 def test_leader_that_committed_nothing_is_known_by_its_event() -> None:
-    assert merged_elections([], [asked("n1", 4), ended("n1", 4, "won")]) == [Election(4, "n1", (lost("n1", "won"),))]
+    assert merged_elections([], [asked("n1", 4), ended("n1", 4, "won")]) == [
+        ElectionRecord(4, "n1", (lost("n1", "won"),))
+    ]
 
 
 def test_silent_candidate_is_known_by_its_voters() -> None:
@@ -79,12 +81,12 @@ def test_silent_candidate_is_known_by_its_voters() -> None:
     )
     silent = Candidacy("n2", "unknown", ("n2", "n4"), ("n3",), wall_ms=20)  # A candidate votes for itself first.
     begun = Candidacy("n5", "unknown", ("n5",), ("n3",), cause="timeout")
-    assert found == [Election(4, None, (lost("n1", "refused", 40), silent)), Election(5, None, (begun,))]
+    assert found == [ElectionRecord(4, None, (lost("n1", "refused", 40), silent)), ElectionRecord(5, None, (begun,))]
 
 
 def test_log_overrides_events_of_a_node() -> None:
     found = merged_elections([won(1, "n1")], [ended("n1", 1, "timeout")])
-    assert found == [Election(1, "n1", (winner("n1"),))]
+    assert found == [ElectionRecord(1, "n1", (winner("n1"),))]
 
 
 @pytest.mark.parametrize(

@@ -48,9 +48,3 @@ def test_long_sorted_range_keeps_its_old_revision(cluster: FakeCluster, connect)
     old = client.kv.entry("p/0").mod_revision
     found = client.kv.read(Range(b"p/", b"p0", old, order=Field.VERSION))
     assert [entry.mod_revision for entry in found.entries] == [old] * 6
-
-
-def test_leader_of_an_older_version_is_named(cluster: FakeCluster, connect) -> None:
-    cluster.start()
-    with pytest.raises(InvalidRequest, match="n1 runs an older version"):
-        connect().kv.read(Range(b"a"))

@@ -1,9 +1,7 @@
 """Configuration files: valid ones, and the message for each mistake."""
 
 import os
-import shutil
 import stat
-import tempfile
 from pathlib import Path
 
 import pytest
@@ -310,22 +308,6 @@ class TestSocketPaths:
         file = tmp_path / "cluster.yaml"
         file.write_text("nodes: [{id: n1, peer: 'ipc://a', client: 'ipc://b', events: 'ipc://c'}]")
         assert config.load(file, env={"XDG_RUNTIME_DIR": "/run"}).nodes[0].peer == f"ipc://{tmp_path}/a"
-
-    def test_directory_of_a_cluster_from_before_an_upgrade_stays(self, deep, tmp_path):
-        usual = Path(config.load(deep, env={}).nodes[0].peer.removeprefix("ipc://")).parent
-        runtime = Path(tempfile.mkdtemp(prefix="zr", dir="/tmp")).resolve()
-        try:
-            env = {"XDG_RUNTIME_DIR": str(runtime)}
-            former = runtime / usual.name
-            former.mkdir(mode=0o700)
-            assert config.load(deep, env=env).nodes[0].peer == f"ipc://{usual}/n1.peer"
-            (former / "n1.peer").touch()
-            assert config.load(deep, env=env).nodes[0].peer == f"ipc://{former}/n1.peer"
-            usual.mkdir(mode=0o700)
-            assert config.load(deep, env=env).nodes[0].peer == f"ipc://{usual}/n1.peer"
-        finally:
-            shutil.rmtree(runtime)
-            shutil.rmtree(usual, ignore_errors=True)
 
     @pytest.mark.parametrize("trouble", ["open to others", "a link", "a file"])
     def test_socket_directory_that_is_not_private_is_refused(self, deep, tmp_path, trouble):

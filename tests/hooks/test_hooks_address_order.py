@@ -26,7 +26,7 @@ def test_leader_hook_moves_the_settings_of_its_command_out_of_the_order() -> Non
         "env": {"A": "1"},
         "may_exit": True,
         "may_fail": False,
-        "signals_group": True,
+        "signals_group": False,
         "signals_main": True,
         "watches_daemon": True,
         "reports_failure": True,

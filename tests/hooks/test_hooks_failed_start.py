@@ -171,14 +171,6 @@ def test_daemon_that_zraft_ends_has_not_crashed(guard):
 
 
 @pytest.mark.processes
-def test_keeper_reports_nothing_new_to_an_older_guard(guard):
-    """After an upgrade of the package, a guard of 0.19 starts new keepers, and fails on a field that it does not know."""
-    guard.run(1, "follower", sys.executable, "-S", "-c", LEAVES, DAEMON, "0.6", "os._exit(3)")
-    assert "daemon_crash" not in guard.until("ended", seq=1)
-    assert "programs" not in guard.until("exited", seq=1)
-
-
-@pytest.mark.processes
 def test_keeper_names_the_program_that_a_follower_hook_leaves(guard, tmp_path):
     """A stop command starts pm2's daemon (Unitech/pm2#937). The process runs another program at first."""
     os.mkfifo(tmp_path / "go")

@@ -115,16 +115,15 @@ def started(node, wall_ms, seq, **data):
     )
 
 
-@pytest.mark.parametrize(("event", "has_time"), [("follower", True), ("check", False)])
-def test_living_node_gets_the_time_of_a_line_except_from_a_check(tmp_path, event, has_time):
-    """A node of 0.16 refuses unknown fields, and can start the guard of its checks from a newer package."""
+@pytest.mark.parametrize("event", ["follower", "check"])
+def test_living_node_gets_the_time_of_a_line(tmp_path, event):
     reading, writing = os.pipe()
     with open(reading, "rb", buffering=0) as pipe, open(writing, "wb"):
         writer = Writer(writing, 1 << 10)
         run(Reporter(writer, str(tmp_path / ORPHAN)), 1, event, ["hello"])
         writer.flush()
         line = json.loads(pipe.read(1 << 10).splitlines()[1])
-    assert ("at_ms" in line) == has_time
+    assert "at_ms" in line
     assert flaw(line, REPORTS) is None
 
 

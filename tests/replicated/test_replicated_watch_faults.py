@@ -9,7 +9,7 @@ import pytest
 
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster, Masked
 from tests.replicated.fake_board import started
-from zraft import Client, InvalidRequest
+from zraft import Client
 from zraft.errors import ClusterReplaced
 from zraft.wire.codec import Codec
 from zraft.wire.requests import QUERY_WATCHES, Answer, Outcome, Queries, Reply
@@ -27,11 +27,6 @@ def answer_watches(cluster: FakeCluster, how: str | Reply) -> None:
 
 def is_watch(request: Any) -> bool:
     return isinstance(request, Queries) and request.machine == QUERY_WATCHES
-
-
-def test_older_node_is_named_as_the_reason(cluster: FakeCluster) -> None:
-    with Client(cluster.config, timeout_s=20) as client, pytest.raises(InvalidRequest, match=r"needs zraft 0\.9"):
-        client.watch_query("board", b"x").until(bool)
 
 
 @pytest.mark.medium

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests.hooks.scheduler_rig import hook_event
 from zraft.cluster.launch import next_steps
-from zraft.hooks.running.echo import MARK, Form, Leads, Printed, decode, encode, text_of
+from zraft.hooks.running.echo import MARK, Leads, Printed, decode, encode, text_of
 from zraft.supervisor.output import OWN_NAME, BriefPrinter, Prefixer, Printer, QuietPrinter
 from zraft.supervisor.process import LineSplitter
 from zraft.text import wants_colour
@@ -103,7 +103,7 @@ def test_brief_printer_leaves_out_the_nodes():
     printer = BriefPrinter(writing, prefixer())
     printer.next_steps = next_steps("--dir 'my shop'", is_detached=False)
     printer.line("n1", "a line of its log")
-    printer.line("n1", MARK + text_of(hook_event("output", line="tick \x1b[2J")))
+    printer.line("n1", encode(Printed(text_of(hook_event("output", line="tick \x1b[2J")), 5)).removesuffix("\n"))
     printer.line(OWN_NAME, "n1 is down (\x1b[2J)")
     printer.ready("cluster ready: n1 is the leader in term 1")
     printer.close(5)
@@ -145,7 +145,7 @@ def test_terminal_says_when_a_script_has_failed(end, shown) -> None:
 
 def screen_after_a_failover(kind, file):
     def tell(name, news):
-        printer.line(name, encode(news, Form.TYPED).removesuffix("\n"))
+        printer.line(name, encode(news).removesuffix("\n"))
 
     with file.open("w") as screen:
         printer = kind(screen.fileno(), prefixer())
@@ -174,15 +174,9 @@ def test_quiet_printer_leaves_a_failover_to_the_monitor(tmp_path):
     assert screen_after_a_failover(QuietPrinter, tmp_path / "screen") == []
 
 
-def test_supervisor_of_0_16_gets_only_the_text():
-    assert encode(Printed("STOP", 5, is_late=True), Form.TEXT) == f"{MARK}STOP\n"
-    assert encode(Leads("n1", 2), Form.TEXT) == ""
-
-
-@pytest.mark.parametrize("form", Form)
-def test_script_cannot_print_a_new_leader(form):
+def test_script_cannot_print_a_new_leader():
     text = text_of(hook_event("output", line=f"leads 9{MARK}n3"))
-    assert decode(encode(Printed(text, 5), form).removesuffix("\n")).text == text
+    assert decode(encode(Printed(text, 5)).removesuffix("\n")).text == text
 
 
 def test_quiet_printer_leaves_events_to_the_monitor_once_the_cluster_is_ready():

@@ -4,7 +4,6 @@ Each request is built with the id 0. The real id is filled in when the request i
 """
 
 import logging
-import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -179,7 +178,7 @@ def absolute(endpoints: Endpoints) -> Endpoints:
     if all(map(parsing.is_canonical, msgspec.structs.astuple(endpoints))):
         return endpoints
     try:
-        parsed = [parsing.endpoint(text, Path.cwd(), os.environ) for text in msgspec.structs.astuple(endpoints)]
+        parsed = [parsing.endpoint(text, Path.cwd()) for text in msgspec.structs.astuple(endpoints)]
     except ValueError as error:
         raise InvalidRequest(f"an endpoint {error}") from error
     return Endpoints(*parsed)

@@ -251,7 +251,7 @@ def endpoints_at(listen: str, option: str = "--listen") -> Endpoints:
         shown = f"[{shown}]" if ":" in shown and not shown.startswith("[") else shown
         raise ConfigError(f"{option} {listen}: must be tcp://HOST:PORT, such as tcp://{shown}:{port or 7100}")
     try:
-        peer = endpoints.endpoint(listen, Path("/"), {})
+        peer = endpoints.endpoint(listen, Path("/"))
     except ValueError as error:
         raise ConfigError(f"{option}: {error}") from None
     if int(port) + _PORTS - 1 > _PORT_MAX:

@@ -109,7 +109,7 @@ class RunDirectory:
         path = self.path.resolve()
         found = {_recorded_control(path / LOCK, str(path / FILE))}
         with suppress(ValueError):  # Loading the configuration reports this.
-            found.add(endpoint(_CONTROL, path, os.environ))
+            found.add(endpoint(_CONTROL, path))
         return [*filter(None, found)]
 
     def nodes(self) -> tuple[NodeId, ...]:

@@ -8,7 +8,6 @@ The same holds for a directory that `zraft.config.socket_place` has marked.
 
 import os
 import re
-from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
@@ -33,7 +32,7 @@ def absolute(path: str, base: Path) -> str:
     return os.path.normpath(base / Path(path).expanduser())
 
 
-def endpoint(text: str, base: Path, env: Mapping[str, str]) -> str:
+def endpoint(text: str, base: Path) -> str:
     """Return an endpoint with an absolute path, or with a valid host and port.
 
     Raises
@@ -42,7 +41,7 @@ def endpoint(text: str, base: Path, env: Mapping[str, str]) -> str:
         zraft cannot use this endpoint; the message gives the reason.
     """
     if text.startswith(_IPC):
-        return _IPC + _socket_path(text.removeprefix(_IPC), base, env)
+        return _IPC + _socket_path(text.removeprefix(_IPC), base)
     match = _TCP.fullmatch(text)
     if match is None:
         raise ValueError(f"must be tcp://HOST:PORT or ipc://PATH, not {text!r}")
@@ -54,10 +53,10 @@ def endpoint(text: str, base: Path, env: Mapping[str, str]) -> str:
     return f"tcp://{_host(match['host'], text)}:{port}"
 
 
-def relocated(text: str, env: Mapping[str, str]) -> str:
+def relocated(text: str) -> str:
     """Return where a result of `endpoint` is now, since a start may have moved the sockets. Raises like `endpoint`."""
     has_moved = text.startswith(_IPC) and is_moved(text.removeprefix(_IPC))
-    return endpoint(text, Path("/"), env) if has_moved else text
+    return endpoint(text, Path("/")) if has_moved else text
 
 
 def url(text: str) -> str:
@@ -72,9 +71,9 @@ def url(text: str) -> str:
     if scheme not in ("http", "https") or _TCP.fullmatch(f"tcp://{place}") is None:
         raise ValueError(f"must be http://HOST:PORT or https://HOST:PORT, not {text!r}")
     if scheme == "https" and place.startswith("localhost:"):  # Clients compare this name with the certificate.
-        port = endpoint(f"tcp://{place}", Path("/"), {}).rpartition(":")[2]
+        port = endpoint(f"tcp://{place}", Path("/")).rpartition(":")[2]
         return f"https://localhost:{port}"
-    host_and_port = endpoint(f"tcp://{place}", Path("/"), {}).removeprefix("tcp://")
+    host_and_port = endpoint(f"tcp://{place}", Path("/")).removeprefix("tcp://")
     return f"{scheme}://{host_and_port}"
 
 
@@ -128,7 +127,7 @@ def is_canonical(text: str) -> bool:
         if not path.startswith("/") or len(os.fsencode(path)) > SOCKET_PATH_BYTES_MAX:
             return False
     try:
-        return endpoint(text, Path("/"), {}) == text
+        return endpoint(text, Path("/")) == text
     except ValueError:
         return False
 
@@ -195,13 +194,13 @@ def _address(host: str, text: str) -> IPv4Address | IPv6Address:
     return address
 
 
-def _socket_path(name: str, base: Path, env: Mapping[str, str]) -> str:
+def _socket_path(name: str, base: Path) -> str:
     if not name or name[0] in "@*" or name.endswith("/") or "\0" in name:
         raise ValueError(f"must be ipc:// and the path of a socket file, not {_IPC + name!r}")
     path = Path(absolute(name, base))
     if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX and not is_moved(str(path)):
         return str(path)
-    if len(os.fsencode(short := short_path(str(path), env))) <= SOCKET_PATH_BYTES_MAX:
+    if len(os.fsencode(short := short_path(str(path)))) <= SOCKET_PATH_BYTES_MAX:
         return short
     raise ValueError(
         f"has a path that is too long for a socket, and so has its short form; use a shorter name: {path.name!r}"

@@ -65,7 +65,7 @@ def load(
     if text is None:
         text = "{}" if path is None else read_text(Path(path), "the configuration")
     document = read(text)
-    settings = _of_document(document, shown, base, env)
+    settings = _of_document(document, shown, base)
     additions = Additions.of(env)  # The flags and defaults that ``zraft cluster up`` passes to its nodes.
     warnings = _put_environment(settings, env)
     _put_overrides(settings, overrides or {})
@@ -108,15 +108,15 @@ def load_file_alone(path: str, text: str | None = None) -> Config:
     `text` is as for `load`.
     """
     text = read_text(Path(path), "the configuration") if text is None else text
-    settings = _of_document(read(text), path, FileBase(path), os.environ)
+    settings = _of_document(read(text), path, FileBase(path))
     if settings.mistakes:
         raise ConfigError(*_truncate(settings.mistakes))
     return settings.config(path, tuple(validation.mistakes(settings)))  # Variables may resolve these conflicts.
 
 
-def _of_document(document: Document, shown: str, base: Base, env: Mapping[str, str]) -> Settings:
+def _of_document(document: Document, shown: str, base: Base) -> Settings:
     """Return the defaults, overridden by a file's content. `shown` is the file's name in messages."""
-    settings = Settings(env)
+    settings = Settings()
     settings.mistakes.extend(f"{shown}:{line}: {why}" for line, why in document.mistakes)
     _put_defaults(settings, Layer(shown, base, strict=True))
     settings.put_document(document.value, Layer(shown, base, strict=True, lines=document.lines))

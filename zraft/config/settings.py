@@ -69,8 +69,7 @@ class Layer:
 class Settings:
     """The merged values of all layers so far; a later layer replaces values of earlier ones."""
 
-    def __init__(self, env: Mapping[str, str]) -> None:
-        self._env = env
+    def __init__(self) -> None:
         self.values: dict[str, Any] = {}
         """The checked value of each option, by ``section.key``."""
         self.nodes: list[dict[str, Any]] | None = None
@@ -256,7 +255,7 @@ class Settings:
             return checked
         try:
             if endpoint or key in endpoints.ENDPOINT_KEYS:
-                return endpoints.endpoint(checked, layer.base.directory, self._env)
+                return endpoints.endpoint(checked, layer.base.directory)
             if key.startswith("nodes[") and (check := _NODE_CHECKS.get(key.rpartition(".")[2])):
                 return check(checked)
             if key == "security.secret_file" and is_secret(checked):

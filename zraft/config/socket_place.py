@@ -7,7 +7,6 @@ Such a directory gets a marker file, by which `zraft.config.endpoints` moves its
 import errno
 import os
 import socket
-from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -26,7 +25,7 @@ _UNSUPPORTED = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EPERM, errn
 """What file systems answer for a socket. EPERM is for any type of file that they lack (mknod(2))."""
 
 
-def with_usable_sockets(config: Config, node: NodeId | None = None, env: Mapping[str, str] = os.environ) -> Config:
+def with_usable_sockets(config: Config, node: NodeId | None = None) -> Config:
     """Return the configuration with its sockets moved out of directories that cannot hold them.
 
     This tries the directories of one `node`, or without that those of the supervisor and of all nodes.
@@ -40,10 +39,9 @@ def with_usable_sockets(config: Config, node: NodeId | None = None, env: Mapping
             _mark_if_unusable(Path(text.removeprefix("ipc://")))
     try:
         nodes = [
-            replace(each, **{end: endpoints.relocated(getattr(each, end), env) for end in _ENDS})
-            for each in config.nodes
+            replace(each, **{end: endpoints.relocated(getattr(each, end)) for end in _ENDS}) for each in config.nodes
         ]
-        control = endpoints.relocated(config.supervisor.control, env)
+        control = endpoints.relocated(config.supervisor.control)
     except ValueError as error:
         raise ConfigError(f"{config.path}: a socket {error}") from error
     return replace(config, nodes=tuple(nodes), supervisor=replace(config.supervisor, control=control))

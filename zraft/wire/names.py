@@ -391,7 +391,7 @@ def _follow_file(socket: "zmq.Socket[bytes]") -> None:
     path = _awaiting_file[socket]
     if is_moved(path):
         with suppress(ValueError):  # The new place is not private, so no node starts there.
-            _move(socket, f"ipc://{short_path(path, os.environ)}")
+            _move(socket, f"ipc://{short_path(path)}")
             del _awaiting_file[socket]
     elif os.access(path, os.F_OK):
         del _awaiting_file[socket]

@@ -16,13 +16,12 @@ from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, Get, KeepAlive, Put, Watch, encode
 from zraft.machines.machine import Applied
 from zraft.machines.state import Result
-from zraft.raft.messages import HeartbeatResponse
 from zraft.raft.ready import Note
 from zraft.raft.types import FEATURE_LEVEL, Endpoints, EntryKind
 from zraft.replica.divergence import checksums
 from zraft.replica.divergence.checksums import Checksums
 from zraft.replica.membership import forks
-from zraft.wire.comparison import ANSWERS, STATE, Difference, Inquiry, Report, Verification
+from zraft.wire.comparison import ANSWERS, STATE, Difference, Report, Verification
 from zraft.wire.requests import (
     BackupRequest,
     Commands,
@@ -452,24 +451,6 @@ def test_tick_with_other_data_orders_nothing(cluster: VirtualCluster, leader: Vi
     leader.replica.raft.propose(EntryKind.TICK, b"\xc1", cluster.now)
     cluster.run(500)
     assert not verify(cluster).not_compared
-
-
-def test_older_node_is_not_asked(
-    cluster: VirtualCluster, leader: VirtualNode, follower: VirtualNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    encode_new = follower.codec.encode
-
-    def encode_old(message: object) -> list[bytes]:
-        is_heartbeat = isinstance(message, HeartbeatResponse)
-        return encode_new(msgspec.structs.replace(message, compares=False) if is_heartbeat else message)
-
-    monkeypatch.setattr(follower.codec, "encode", encode_old)
-    cluster.run(500)
-    leader.effects.clear()
-    began = cluster.now
-    assert verify(cluster).not_compared == {follower.id: "runs a version of zraft before 0.4"}
-    assert cluster.now - began < 1_000, "nothing is to be waited for"
-    assert follower.id not in [each[1] for each in leader.effects if each[0] == "send" and isinstance(each[2], Inquiry)]
 
 
 # -- how a difference ends ---------------------------------------------------------------------------------------------

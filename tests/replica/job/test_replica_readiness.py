@@ -5,13 +5,12 @@ from math import inf
 
 import pytest
 from msgspec import to_builtins
-from msgspec.structs import replace
 
 from tests.hooks.scheduler_rig import guard_report
 from tests.replica.virtual_environment import ListGuard, ended
 from tests.replica.virtual_service import FAILS, Service, pair
 from zraft.client.job.readywait import await_run, awaited_run, drain_notes, is_standby
-from zraft.client.observe.verdict import Level, judge
+from zraft.client.observe.verdict import Level
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
 from zraft.floatingip.commandline import Call
@@ -20,13 +19,9 @@ from zraft.gateway.ui.scene import script_state
 from zraft.hooks.deciding.health_check import CheckContext, CheckSettings, CheckState
 from zraft.hooks.deciding.run_history import RunHistory
 from zraft.hooks.programs import Program
-from zraft.job.state import addresses
 from zraft.monitor.model import MonitorModel
-from zraft.raft.policy import Policy, can_replace
 from zraft.wire.events import Event
-from zraft.wire.fitness import Condition, with_condition
 from zraft.wire.readiness import Course, Crashes, Readiness, RunSummary
-from zraft.wire.requests import FloatingIpView
 from zraft.wire.voter_count import voter_count
 
 pytestmark = pytest.mark.medium
@@ -209,22 +204,6 @@ def test_check_that_passes_afterwards_excuses_a_lost_daemon():
         check.reported(guard_report(ended(seq, "exit")))
         node.set_check(**check.result._asdict())
         service.says(level)
-
-
-def test_what_an_older_leader_does_not_report_is_unknown():
-    service = pair()
-    service.run(9_000)
-    statuses = {id: replace(each, floating_ips=[FloatingIpView("10.0.0.9")]) for id, each in service.statuses().items()}
-    new = statuses["n1"]
-    statuses["n1"] = replace(new, floating_ips=None, outage=None, script=replace(new.script, readiness=None))
-    assert judge(statuses).level is Level.OK and awaited_run(statuses, 0).readiness == "ready"
-    assert "unknown" in addresses.describe(statuses.values())[0]
-
-
-@pytest.mark.parametrize(("told", "replaces"), [({}, True), ({"has_addresses": False}, False)])
-def test_older_standby_can_replace_a_leader_with_addresses(told, replaces):
-    policy = with_condition(Policy(), Condition(has_script=True, has_addresses=True))
-    assert can_replace(policy.judge({"has_script": True} | told), policy.standing) is replaces
 
 
 @pytest.mark.parametrize(

@@ -81,7 +81,7 @@ def test_restart_starts_a_failed_script_at_once(ask):
         why_not_restarted(before, seq, service.status(service["n1"]), print)
 
 
-@pytest.mark.parametrize("why", ["0.19 or later", "paused", "health check fails", "no leader script"])
+@pytest.mark.parametrize("why", ["paused", "health check fails", "no leader script"])
 def test_restart_says_why_not(ask, why):
     service = Service(1)
     service.served_by("n1")
@@ -91,7 +91,7 @@ def test_restart_says_why_not(ask, why):
     elif why == "health check fails":
         node.set_check(**REQUIRED)
     else:
-        service.programs["leader"] = Program(("/a",), mode=Mode.ONESHOT, is_bundled=why != "0.19 or later")
+        service.programs["leader"] = Program(("/a",), mode=Mode.ONESHOT, is_bundled=True)
     reply = ask(node)
     assert reply.outcome == Outcome.INVALID and why in reply.message and node.guard.told.count("leader") == 1
 

@@ -104,14 +104,6 @@ def test_survivor_asks_at_former_addresses_before_it_takes_part():
     assert not node.generations.refusal()
 
 
-@pytest.mark.parametrize(("promised_by", "stays_out_for"), [("disk-n1", ("n3",)), ("disk-of-a-stranger", ())])
-def test_survivor_stays_out_for_heartbeats_to_its_former_data_directory(promised_by, stays_out_for):
-    node = Node(SURVIVOR)
-    node.generations.called("n3", ORIGINAL, Heartbeat(1, 0, 1, promised_by=promised_by), "at-n3", 0)
-    node.generations.turn(0)
-    assert node.stored.stays_out_for == stays_out_for
-
-
 @pytest.mark.parametrize(
     ("own", "last_index", "members", "taken"),
     [

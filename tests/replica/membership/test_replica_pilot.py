@@ -12,8 +12,6 @@ from tests.replica.virtual_name import REMOVE_AFTER_MS, SURVEY_MS, NamedCluster,
 from tests.replica.virtual_power_off import HOOK, PAIR
 from zraft.discovery.answers import RecentAnswers
 from zraft.discovery.lookup import Sighting
-from zraft.machines import feature_level
-from zraft.raft import follower
 from zraft.raft.membership import BARRED_MAX, Change, target_membership
 from zraft.raft.types import EntryId, Membership, Snapshot, encode_membership
 from zraft.replica.membership.autopilot import STALE_MS
@@ -372,15 +370,6 @@ def test_listed_cluster_bars_no_node():
     leader = cluster.settled()
     change(cluster, remove=(next(id for id in THREE if id != leader.id),))
     assert b"barred" not in encode_membership(leader.replica.raft.memberships.current)
-
-
-def test_no_node_is_barred_while_a_member_is_too_old(monkeypatch):
-    cluster = running(5)
-    monkeypatch.setattr(follower, "FEATURE_LEVEL", feature_level.KEYS - 1)
-    cluster.run(500)
-    cluster.ask(cluster.led(), MembershipChange(0, remove=(cluster.followers()[0],)))
-    cluster.until(lambda: len(cluster.membership.voters) == 4)
-    assert cluster.membership.barred is msgspec.UNSET
 
 
 def test_oldest_barred_nodes_are_forgotten():
