@@ -110,7 +110,7 @@ def test_brief_printer_leaves_out_the_nodes():
     os.close(writing)
     with open(reading) as file:
         assert file.read().splitlines() == [
-            "n1    | tick \\x1b[2J",
+            "00:00:00.005 n1    | tick \\x1b[2J",
             "n1 is down (\\x1b[2J)",
             "cluster ready: n1 is the leader in term 1",
             "Press Ctrl-C to stop it. In another terminal, try:",
