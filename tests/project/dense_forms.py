@@ -7,8 +7,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from scripts.compare.parallel_assignments import is_parallel
-
 PARALLEL = "parallel assignment"
 NESTED = "nested conditional expression"
 MULTIPLIED = "multiplication by a condition"
@@ -31,7 +29,7 @@ EXCEPTIONS = {
         monitor.log_feed:LogFeed.want
         node.reporting.log_sinks:attach
     """,
-    "Data or the job depends on this code, and scripts/compare cannot prove that the plain form does the same.": """
+    "Data or the job depends on this code, and the plain form may not do the same.": """
         client.patterns.mirror:Mirror._follow
         client.patterns.other_work:leaving
         hooks.guard.command:CommandGuard.serve
@@ -68,7 +66,7 @@ EXCEPTIONS = {
         storage.wal:SlotWriter.write
         storage.wal:Storage._start
     """,
-    "The plain form cannot be proved to do the same, and only tests with processes run this code.": """
+    "The plain form may not do the same, and only tests with processes run this code.": """
         client.transport.event_loop:EventLoop._drop_nodes
         floatingip.service:Service._report
         gateway.server:run
@@ -92,7 +90,7 @@ def dense_forms(node: ast.AST, owner: str = "") -> Iterator[Found]:
     """Yield each use of the three forms in a tree."""
     if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
         owner = f"{owner}.{node.name}".removeprefix(".")
-    if is_parallel(node):
+    if _is_parallel(node):
         yield Found(PARALLEL, owner, node.lineno)
     if isinstance(node, ast.IfExp) and sum(isinstance(each, ast.IfExp) for each in ast.walk(node)) > 1:
         yield Found(NESTED, owner, node.lineno)
@@ -104,6 +102,13 @@ def dense_forms(node: ast.AST, owner: str = "") -> Iterator[Found]:
         yield Found(MULTIPLIED, owner, node.lineno)
     for child in ast.iter_child_nodes(node):
         yield from dense_forms(child, owner)
+
+
+def _is_parallel(node: ast.AST) -> bool:
+    """Return whether a node is an assignment with a tuple on both sides."""
+    if not isinstance(node, ast.Assign) or not isinstance(node.value, ast.Tuple):
+        return False
+    return any(isinstance(target, ast.Tuple) for target in node.targets)
 
 
 def _is_condition(node: ast.expr) -> bool:

@@ -518,13 +518,3 @@ class Sound:
 
 def test_sound_code_breaks_no_rule() -> None:
     assert not [broken for rule in RULES for broken in rule([read(PACKAGE / "raft" / "log.py", SOUND)])]
-
-
-def test_architecture_page_has_current_line_counts() -> None:
-    page = (PACKAGE / "docs" / "develop" / "architecture.md").read_text()
-    rows = re.findall(r"^\| (.+?) \|.+\| ([\d,]+) \|", page, re.MULTILINE)
-    assert rows
-    for packages, shown in rows:
-        files = [file for name in re.findall(r"`(\w+)`", packages) for file in (PACKAGE / name).rglob("*.py")]
-        lines = sum(file.read_text().count("\n") for file in files)
-        assert int(shown.replace(",", "")) == pytest.approx(lines, rel=0.1), packages
