@@ -6,10 +6,12 @@
     scripts/faults/planted-bugs --changed-since COMMIT       the bugs in the files that have changed since a commit
     scripts/faults/planted-bugs --expected                   run only the checks that are expected to find a bug
     scripts/faults/planted-bugs --check simulator            run only this check
+    scripts/faults/planted-bugs --fit                        run no check; only list the patches that do not fit the code
 
 Checks run until one fails, the expected ones first. For each bug the output has its name, the check that found it, the
 seeds or seconds that this took, and a command that reproduces the failure in a copy with the bug. The exit code is 1 if
-a bug was not found, or if a check fails without any bug.
+a bug was not found, if a check fails without any bug, or if a patch does not fit. Patches are repaired only for a
+release, so a sample is drawn from those that fit.
 """
 
 import argparse
@@ -25,7 +27,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from tests.planted import planted_checks
-from tests.planted.planted_bug import ROOT, Bug, Misplaced, all_bugs
+from tests.planted.planted_bug import ROOT, Bug, all_bugs
 from tests.planted.planted_checks import CHECKS, Verdict
 
 COPIED = ["zraft", "tests", "scripts", "config", "pyproject.toml", "Procfile", "README.md"]
@@ -83,7 +85,7 @@ def chosen(bugs: list[Bug], names: list[str], sample: int | None, since: str | N
     if sample is None:
         return bugs
     commit, *changed = git("log", "-1", "--first-parent", "--format=%H", "--name-only")
-    return sample_of(bugs, sample, commit, changed)
+    return sample_of([bug for bug in bugs if bug.misfit() is None], sample, commit, changed)
 
 
 def order(bug: Bug, check: str | None, *, expected: bool) -> list[str]:
@@ -115,20 +117,23 @@ def main() -> int:
     parser.add_argument("--changed-since", metavar="COMMIT")
     parser.add_argument("--check", choices=list(CHECKS))
     parser.add_argument("--expected", action="store_true")
+    parser.add_argument("--fit", action="store_true")
     parser.add_argument("--no-sound", action="store_true", help="do not run the checks without a bug first")
     args = parser.parse_args()
     unknown = set(args.names) - {bug.name for bug in all_bugs()}
     if unknown:
         parser.error(f"unknown bug: {', '.join(sorted(unknown))}; see tests/planted/bugs")
     bugs = chosen(all_bugs(), args.names, args.sample, args.changed_since)
+    misfits = [reason for bug in bugs if (reason := bug.misfit())]
+    if misfits or args.fit:
+        print(*misfits, f"{len(bugs) - len(misfits)} of {len(bugs)} patches fit", sep="\n")
+        return 1 if misfits else 0
     orders = [order(bug, args.check, expected=args.expected) for bug in bugs]
     needed = [name for name in CHECKS if any(name == names[0] for names in orders)]
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with ThreadPoolExecutor(args.jobs) as pool:
         try:
             return campaign(pool, bugs, orders, [] if args.no_sound else needed)
-        except Misplaced as error:
-            parser.error(str(error))
         finally:
             pool.shutdown(wait=False, cancel_futures=True)
             planted_checks.end_all()

@@ -13,6 +13,8 @@ Each file of `bugs/` has a comment that describes the bug, three fields, and the
 
 `source` says where the real bug on which it is modelled was reported, or that a review has found that no test noticed it.
 `checks` names the checks that are expected to find it (`planted_checks.CHECKS`); they run first.
+
+Bugs are planted only in the `PACKAGES`, on which the data and the job's guarantee depend.
 """
 
 import ast
@@ -21,6 +23,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).parent.parent.parent
 FOLDER = Path(__file__).parent / "bugs"
+PACKAGES = ("zraft/raft/", "zraft/storage/", "zraft/replica/", "zraft/hooks/")
 RULE = "\n---\n"
 
 
@@ -43,6 +46,16 @@ class Bug(NamedTuple):
     before: str
     after: str
 
+    def misfit(self) -> str | None:
+        """Return why the patch cannot be applied to the current code; None if it can."""
+        try:
+            self.planted((ROOT / self.file).read_text())
+        except Misplaced as error:
+            return str(error)
+        except (FileNotFoundError, SyntaxError) as error:
+            return f"{self.name}: {error}; correct the patch"
+        return None
+
     def planted(self, text: str) -> str:
         """Return `text`, the content of the file, with the bug in it."""
         found = text.count(self.before)
@@ -53,7 +66,7 @@ class Bug(NamedTuple):
             )
         changed = text.replace(self.before, self.after)
         if self.file.endswith(".py"):
-            ast.parse(changed)
+            ast.parse(changed, self.file)
         return changed
 
 

@@ -93,7 +93,6 @@ def _failed_seed(output: str) -> Finding | None:
 
 
 _HISTORIES = "tests/raft/test_raft_schedules.py"
-_LOCK_GUARD = "tests/coordination/test_coordination_guard.py"
 CHECKS = {
     "scenarios": Check(_pytest("tests/raft", "tests/project/test_paper.py", f"--ignore={_HISTORIES}"), _failed_test),
     "service": Check(
@@ -124,8 +123,6 @@ CHECKS = {
         _failed_test,
     ),
     "late-output": Check(_pytest("tests/hooks/test_hooks_late_output.py", "-m", "not processes"), _failed_test),
-    "signal-main": Check(_pytest("tests/hooks/test_hooks_signal_main.py"), _failed_test),
-    "finishing": Check(_pytest("tests/job/test_job_finishing.py"), _failed_test),
     "events": Check(
         _pytest("tests/monitor/test_monitor_exits.py", "tests/hooks/test_hooks_previous_runs.py"), _failed_test
     ),
@@ -133,8 +130,6 @@ CHECKS = {
         _pytest(*(f"tests/screens/test_screens_{each}.py" for each in ("wording", "status", "cluster_up"))),
         _failed_test,
     ),
-    "history-screens": Check(_pytest("tests/screens/test_screens_history.py"), _failed_test),
-    "help-pages": Check(_pytest("tests/cli/test_cli_help.py", "-k", "page"), _failed_test),
     "removal": Check(
         _pytest(
             "tests/simulation/test_simulation_commands.py",
@@ -144,11 +139,6 @@ CHECKS = {
         ),
         _failed_test,
     ),
-    "moves": Check(_pytest("tests/cluster/test_cluster_moved_projects.py", "-m", "not processes"), _failed_test),
-    "setup": Check(_pytest("tests/project/test_setup.py"), _failed_test),
-    "sockets": Check(_pytest("tests/system/test_system_socketpaths.py"), _failed_test),
-    "search": Check(_pytest("tests/job/test_job_process_search.py"), _failed_test),
-    "laptops": Check(_pytest("tests/system/test_system_laptops.py", "-m", "quick"), _failed_test),
     "node": Check(_pytest("tests/hooks/test_hooks_previous_runs.py", "tests/node/test_node_guard.py"), _failed_test),
     "recycling": Check(
         _pytest("tests/hooks/test_hooks_recycling.py", "tests/simulation/test_simulation_recycling.py", "-m", "quick"),
@@ -174,10 +164,7 @@ CHECKS = {
     ),
     "snapshots": Check(_pytest("tests/storage/test_storage_snapshots.py"), _failed_test),
     "quiet": Check(_pytest("tests/replica/test_replica_quiet.py", "-k", "not forgotten"), _failed_test),
-    "service-end": Check(_pytest("tests/hooks/test_hooks_serviceend.py"), _failed_test),
-    "process-tree": Check(_pytest("tests/hooks/test_hooks_process_tree.py"), _failed_test),
     "holder-finish": Check(_pytest("tests/hooks/test_hooks_holder_finish.py"), _failed_test),
-    "holder-reports": Check(_pytest("tests/hooks/test_hooks_holderreports.py"), _failed_test),
     "script-end": Check(_pytest("tests/hooks/test_hooks_guard.py", "-k", "sigterm or sigkill"), _failed_test),
     "rest": Check(
         _pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/job/test_replica_rest.py"), _failed_test
@@ -186,32 +173,9 @@ CHECKS = {
         _pytest(*(f"tests/replica/job/test_replica_{each}.py" for each in ("lease_holder", "lease_holder_histories"))),
         _failed_test,
     ),
-    "floating-ip": Check(
-        _pytest(
-            "tests/cluster/test_cluster_floating_ip.py",
-            "tests/replica/membership/test_replica_addresses.py",
-            "tests/promises/test_promises_floating_ip.py",
-            "-k",
-            "not two_hosts and not busy",
-        ),
-        _failed_test,
-    ),
-    "giving-way": Check(
-        _pytest("tests/patterns/test_patterns_giving_way.py", "tests/patterns/test_patterns_handover.py"), _failed_test
-    ),
-    "logs-view": Check(
-        _pytest("tests/monitor/test_monitor_logs.py", "tests/gateway/test_gateway_logbrowser.py"), _failed_test
-    ),
     "slow-disks": Check(_pytest("tests/replica/test_replica_slow_disks.py"), _failed_test),
     "slow-simulation": Check(_pytest("tests/simulation/test_simulation_liveness.py"), _failed_test),
     "histories": Check(_pytest(_HISTORIES), _failed_test, {"ZRAFT_SEEDS": str(HISTORIES)}),
-    "machines": Check(_pytest("tests/machines/test_machines_sessions.py", "tests/machines"), _failed_test),
-    "store": Check(
-        _pytest("tests/machines/test_machines_kv_pages.py", "tests/machines/test_machines_kv_costs.py"), _failed_test
-    ),
-    "access": Check(
-        _pytest("tests/gateway/test_gateway_access_model.py", "tests/gateway/test_gateway_access.py"), _failed_test
-    ),
     "expiry": Check(
         _pytest("tests/replica/requests/test_replica_expiry_model.py", "tests/replica/requests/test_replica_expiry.py"),
         _failed_test,
@@ -222,41 +186,14 @@ CHECKS = {
         ),
         _failed_test,
     ),
-    "watches": Check(
-        _pytest("tests/client/test_client_watches_model.py", "tests/client/test_client_watches.py"), _failed_test
-    ),
-    "leases": Check(_pytest("tests/client/test_client_locks.py", "tests/client/test_client_leases.py"), _failed_test),
-    "twins": Check(
-        _pytest(
-            "tests/client/test_client_asyncparts.py",
-            "tests/client/test_client_released_paths.py",
-            "-m",
-            "not processes",
-        ),
-        _failed_test,
-    ),
     "schemas": Check(_pytest("tests/replicated/test_replicated_editions.py"), _failed_test),
     "addresses": Check(_pytest("tests/node/network/test_node_transport_addressees.py"), _failed_test),
-    "connections": Check(_pytest("tests/promises/test_promises_connections.py", "-m", "not thorough"), _failed_test),
-    "members": Check(_pytest("tests/client/test_client_members.py"), _failed_test),
-    "subscription": Check(_pytest("tests/client/test_client_subscriptions.py"), _failed_test),
-    "other-programs": Check(_pytest("tests/wire/test_wire_other_programs.py"), _failed_test),
-    "names": Check(
-        _pytest("tests/discovery/test_discovery_answers.py", "tests/node/network/test_node_name_watch.py"), _failed_test
-    ),
     "comparison": Check(_pytest("tests/replica/divergence/test_replica_comparison.py"), _failed_test),
-    "diagnosis": Check(
-        _pytest("tests/client/test_client_verdict.py", "tests/node/reporting/test_node_slow_host.py"), _failed_test
-    ),
     "verdict": Check(_pytest("tests/replica/test_replica_verdict.py"), _failed_test),
     "classes": Check(
         _pytest(
             "tests/replica/test_replica_query_time.py", "tests/replica/divergence/test_replica_automatic_comparison.py"
         ),
-        _failed_test,
-    ),
-    "codec": Check(
-        _pytest(*(f"tests/replicated/test_replicated_{each}.py" for each in ("values", "testing", "changes"))),
         _failed_test,
     ),
     "copies": Check(
@@ -271,74 +208,13 @@ CHECKS = {
         ),
         _failed_test,
     ),
-    "files": Check(_pytest("tests/project/test_log_writer.py", "tests/cli/test_cli_snapshot.py"), _failed_test),
-    "gateway": Check(
-        _pytest(
-            *(f"tests/etcd/test_etcd_{each}.py" for each in ("http2", "snapshot")),
-            *(f"tests/gateway/test_gateway_{each}.py" for each in ("budget", "accepted")),
-            "tests/machines/test_machines_kv_users.py",
-        ),
-        _failed_test,
-    ),
-    "hosts": Check(
-        _pytest("tests/deployment/test_deployment_hosts.py", "tests/client/test_client_kept_channels.py"), _failed_test
-    ),
-    "deadlines": Check(_pytest("tests/machines/test_machines_kv_deadlines.py"), _failed_test),
-    "patterns": Check(
-        _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("turns", "singleton", "cache"))), _failed_test
-    ),
-    "blocks": Check(_pytest("tests/client/test_client_blocks.py"), _failed_test),
-    "singleton-tasks": Check(_pytest("tests/client/test_client_singleton_tasks.py"), _failed_test),
-    "watch-start": Check(_pytest("tests/client/test_client_watch_start.py"), _failed_test),
     "planned-stop": Check(_pytest("tests/replica/job/test_replica_planned_stop.py"), _failed_test),
     "finish-order": Check(_pytest("tests/hooks/test_hooks_finish.py"), _failed_test),
-    "dictlocks": Check(_pytest("tests/client/test_client_distdict_locks.py"), _failed_test),
-    "dictbulk": Check(_pytest("tests/client/test_client_distdict_bulk.py"), _failed_test),
-    "programs": Check(_pytest("tests/patterns/test_patterns_programs.py"), _failed_test),
-    "handover": Check(_pytest("tests/patterns/test_patterns_handover.py"), _failed_test),
     "parts": Check(
         _pytest("tests/replica/test_replica_parts.py", "tests/replica/membership/test_replica_generation_rule.py"),
         _failed_test,
     ),
-    "proof": Check(_pytest("tests/patterns/test_patterns_proof.py"), _failed_test),
-    "jobstate": Check(_pytest("tests/job/test_job_state.py"), _failed_test),
     "paused-check": Check(_pytest("tests/replica/job/test_replica_pause.py"), _failed_test),
-    "page-secrets": Check(_pytest("tests/gateway/test_gateway_secrets.py", "-m", "not processes"), _failed_test),
-    "notices": Check(_pytest("tests/replica/job/test_replica_notices.py"), _failed_test),
-    "failover": Check(_pytest("tests/client/test_client_probes.py"), _failed_test),
-    "job-stores": Check(_pytest("tests/patterns/test_patterns_job_stores.py"), _failed_test),
-    "schedulers": Check(_pytest("tests/patterns/test_patterns_schedulers.py"), _failed_test),
-    "callers": Check(
-        _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("lifecycle", "model"))), _failed_test
-    ),
-    "defaults": Check(
-        _pytest(*(f"tests/replicated/test_replicated_{each}.py" for each in ("defaults", "secrets"))), _failed_test
-    ),
-    "graphs": Check(
-        _pytest(
-            *(f"tests/replicated/test_replicated_{each}.py" for each in ("values", "graphs", "types", "evolution"))
-        ),
-        _failed_test,
-    ),
-    "prefixes": Check(_pytest("tests/machines/test_machines_kv_users.py"), _failed_test),
-    "display": Check(
-        _pytest(
-            *(f"tests/monitor/test_monitor_{each}.py" for each in ("timeline", "past", "app")),
-            "tests/gateway/test_gateway_data_view.py",
-        ),
-        _failed_test,
-    ),
-    "first-job": Check(
-        _pytest(
-            "tests/cli/test_cli_history_table.py",
-            "tests/job/test_job_scriptflags.py",
-            "tests/supervisor/test_supervisor_gateway_restarts.py",
-            "tests/job/test_job_shellcheck.py",
-            "tests/client/test_client_roles.py",
-            "tests/system/test_system_ports.py",
-        ),
-        _failed_test,
-    ),
     "settings": Check(
         _pytest(
             "tests/supervisor/test_supervisor_node_state.py",
@@ -353,20 +229,7 @@ CHECKS = {
         _pytest("tests/replica/membership/test_replica_generations.py", "tests/replica/test_replica_commit_record.py"),
         _failed_test,
     ),
-    "rivals": Check(_pytest("tests/cluster/test_cluster_recovery.py", "-k", "rival"), _failed_test),
-    "long-shutdown": Check(
-        _pytest("tests/supervisor/test_supervisor_finishing_job.py", "tests/node/test_node_clean_stop.py"), _failed_test
-    ),
-    "stop-order": Check(_pytest("tests/cluster/test_cluster_stop_order.py"), _failed_test),
-    "samples": Check(_pytest("tests/compatibility/test_compatibility_samples.py", "-m", "not processes"), _failed_test),
-    "reload": Check(_pytest("tests/supervisor/test_supervisor_reload.py"), _failed_test),
     "cleanup": Check(_pytest("tests/hooks/test_hooks_script_lease.py"), _failed_test),
-    "stop": Check(_pytest("tests/node/test_node_run.py", "-k", "clean_stop"), _failed_test),
-    "syntax": Check(_pytest("tests/config/test_config_env_file.py", "tests/cli/test_cli_node_line.py"), _failed_test),
-    "job-past": Check(
-        _pytest("tests/job/test_job_past.py", "tests/job/test_job_history.py", "-m", "not processes"), _failed_test
-    ),
-    "jobdrift": Check(_pytest("tests/job/test_job_compare.py"), _failed_test),
     "failed-follower": Check(
         _pytest(
             "tests/hooks/test_hooks_failed_follower.py",
@@ -385,37 +248,8 @@ CHECKS = {
         _failed_test,
     ),
     "pairs": Check(_pytest("tests/job/test_job_pairs.py", "-k", "crash"), _failed_test),
-    "forks": Check(_pytest("tests/replica/membership/test_replica_forks.py"), _failed_test),
-    "job-type": Check(_pytest("tests/job/test_job_definition.py", "tests/job/test_job_set_rules.py"), _failed_test),
-    "unit": Check(_pytest("tests/deployment/test_deployment_systemd.py", "-m", "not processes"), _failed_test),
-    "restart-check": Check(_pytest("tests/job/test_job_restart_check.py"), _failed_test),
-    "paused-job": Check(_pytest("tests/job/test_job_paused.py"), _failed_test),
-    "finding": Check(
-        _pytest(
-            "tests/cli/test_cli_manual_search.py",
-            "tests/config/test_config_prefix.py",
-            "tests/gateway/test_gateway_documentation.py",
-            "-m",
-            "not processes",
-        ),
-        _failed_test,
-    ),
-    "guesses": Check(_pytest("tests/cli/test_cli_guesses.py"), _failed_test),
-    "edited-file": Check(_pytest("tests/cluster/test_cluster_edited_file.py"), _failed_test),
-    "edit": Check(_pytest("tests/job/test_job_hook_list.py"), _failed_test),
     "keys": Check(_pytest("tests/replica/requests/test_replica_access.py"), _failed_test),
-    "event-file": Check(_pytest("tests/node/reporting/test_node_event_file.py"), _failed_test),
-    "export": Check(_pytest("tests/node/disk/test_node_export_child.py"), _failed_test),
-    "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
-    "disk": Check(
-        _pytest(
-            "tests/storage/test_storage_filesystem.py",
-            "tests/node/disk/test_node_disk_thread.py",
-            "tests/node/disk/test_node_disk_thread_snapshots.py",
-            "tests/node/disk/test_node_snapshot_child.py",
-        ),
-        _failed_test,
-    ),
+    "lockguard": Check(_pytest("tests/coordination/test_coordination_guard.py"), _failed_test),
     "growth": Check(_pytest("tests/replica/test_replica_growth.py"), _failed_test),
     "applying": Check(
         _pytest(
@@ -429,33 +263,8 @@ CHECKS = {
     "replica": Check(_pytest("tests/replica", "-m", "not thorough"), _failed_test),
     "storage": Check(_pytest("tests/storage"), _failed_test),
     "hooks": Check(_pytest("tests/hooks", "-m", "not alone"), _failed_test),
-    "client": Check(
-        _pytest(
-            "tests/client/test_client_session.py",
-            "tests/client/test_client_fencing.py",
-            "tests/client/test_client_calls.py",
-            "tests/config/test_config_environment.py",
-            "-m",
-            "not processes",
-        ),
-        _failed_test,
-    ),
-    "commands": Check(
-        _pytest(
-            "tests/cli/test_cli_kv_command.py",
-            "tests/cli/test_cli_catalog_command.py",
-            "tests/cli/test_cli_leader.py",
-        ),
-        _failed_test,
-    ),
-    "supervisor": Check(_pytest("tests/supervisor", "tests/cluster", "-m", "not processes"), _failed_test),
-    "coordination": Check(_pytest("tests/coordination", f"--ignore={_LOCK_GUARD}"), _failed_test),
     "simulated-service": Check(_pytest("tests/simulation/test_simulation_service.py"), _failed_test),
     "health": Check(_pytest("tests/hooks/test_hooks_health.py"), _failed_test),
-    "block-ends": Check(
-        _pytest(*(f"tests/client/test_client_{name}.py" for name in ("block_ends", "time_limits")), "-m", "not long"),
-        _failed_test,
-    ),
     "registration": Check(_pytest("tests/replica/test_replica_registration.py"), _failed_test),
     "failed-start": Check(
         _pytest(
@@ -465,19 +274,7 @@ CHECKS = {
         ),
         _failed_test,
     ),
-    "stop-signals": Check(_pytest("tests/node/test_node_stop_signals.py"), _failed_test),
     "stop-proof": Check(_pytest("tests/replica/job/test_replica_job_stop.py"), _failed_test),
-    "power-off-words": Check(
-        _pytest(
-            "tests/cli/test_cli_predicted_failover.py",
-            "tests/job/test_job_hook_notes.py",
-            "tests/job/test_job_power_off_words.py",
-            "tests/cluster/test_cluster_recovery.py",
-            "-m",
-            "not processes",
-        ),
-        _failed_test,
-    ),
     "power-off-rules": Check(
         _pytest("tests/hooks/test_hooks_clean_stop.py", "tests/replica/job/test_replica_power_off.py"), _failed_test
     ),

@@ -1,12 +1,13 @@
-"""Each planted bug fits the code and is small. ``scripts/faults/planted-bugs`` tests whether the checks find them."""
+"""Each planted bug is small. ``scripts/faults/planted-bugs`` tests whether they fit the code, and the checks find them."""
 
 import difflib
 import re
 
 import pytest
 
+from tests.planted import __main__ as command
 from tests.planted.__main__ import sample_of
-from tests.planted.planted_bug import ROOT, Misplaced, all_bugs
+from tests.planted.planted_bug import PACKAGES, ROOT, Misplaced, all_bugs
 from tests.planted.planted_checks import CHECKS, run
 
 BUGS = all_bugs()
@@ -14,9 +15,9 @@ CHANGED_MAX = 4
 """Maximum number of lines that a bug removes, and that it adds."""
 
 
-def test_each_planted_bug_fits_the_code() -> None:
+def test_each_planted_bug_is_a_small_change_of_a_core_package() -> None:
     for bug in BUGS:
-        bug.planted((ROOT / bug.file).read_text())
+        assert bug.file.startswith(PACKAGES), bug.name
         changed = [
             line[0] for line in difflib.ndiff(bug.before.splitlines(), bug.after.splitlines()) if line[0] in "+-"
         ]
@@ -48,6 +49,25 @@ def test_patch_that_fits_twice_is_refused() -> None:
         bug.planted("a = 1\na = 1\n")
 
 
+def test_stale_patches_fail_the_check_of_a_release_but_are_in_no_sample(monkeypatch, capsys) -> None:
+    fitting = BUGS[0]._replace(name="fitting", file="zraft/__init__.py", before="__version__ = ", after="version = ")
+    stale = [
+        fitting._replace(name="changed", before="no such line\n"),
+        fitting._replace(name="moved", file="zraft/raft/gone.py"),
+        fitting._replace(name="garbled", after="version = = "),
+    ]
+    monkeypatch.setattr(command, "git", lambda *_: ["commit"])
+    assert command.chosen([*stale, fitting], [], 4, None) == [fitting]
+
+    monkeypatch.setattr(command, "all_bugs", lambda: [*stale, fitting])
+    monkeypatch.setattr("sys.argv", ["planted-bugs", "--fit"])
+    assert command.main() == 1
+    said = [line.partition(":")[0] for line in capsys.readouterr().out.splitlines()]
+    assert said == ["changed", "moved", "garbled", "1 of 4 patches fit"]
+    monkeypatch.setattr("sys.argv", ["planted-bugs", "--fit", "fitting"])
+    assert command.main() == 0
+
+
 def test_finding_of_a_history_has_its_seed() -> None:
     finding = CHECKS["histories"].read("FAILED tests/raft/test_raft_schedules.py::test_random_history[7] - Broken: x\n")
     assert finding is not None
@@ -76,10 +96,10 @@ def test_finding_of_a_test_has_its_name() -> None:
 )
 @pytest.mark.processes
 def test_only_a_test_that_has_run_finds_a_bug(tmp_path, source: str, is_found: bool) -> None:
-    (tmp_path / "tests/project").mkdir(parents=True)
-    (tmp_path / "tests/project/test_setup.py").write_text(source)
+    (tmp_path / "tests/storage").mkdir(parents=True)
+    (tmp_path / "tests/storage/test_a.py").write_text(source)
     (tmp_path / "conftest.py").write_text("import hypothesis\nhypothesis.settings.register_profile('planted')")
-    verdict = run("setup", tmp_path)
+    verdict = run("storage", tmp_path)
     assert (verdict.finding is not None) == is_found
     assert is_found or "1 error" in verdict.trouble
 
