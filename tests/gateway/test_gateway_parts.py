@@ -2,7 +2,6 @@
 
 import asyncio
 import time
-from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock
@@ -92,24 +91,6 @@ def test_expiry_is_warned_of_once_for_each_loaded_certificate(monkeypatch):
     with pytest.raises(ConfigError, match="has expired"):
         loaded.load_again()
     assert loaded.ends == {"cert": ends[1]}
-
-
-def der(tag, *parts):
-    content = b"".join(parts)
-    return bytes([tag, len(content)]) + content
-
-
-@pytest.mark.parametrize("version", [b"", der(0xA0, der(2, b"\2"))])
-def test_expiry_is_found_with_and_without_a_version(version):
-    validity = der(0x30, der(0x17, b"200101000000Z"), der(0x17, b"300101000000Z"))
-    certificate = der(0x30, der(0x30, version, der(2, b"\1"), der(0x30), der(0x30), validity))
-    assert tls._end_of(certificate) == datetime(2030, 1, 1, tzinfo=UTC).timestamp()
-
-
-def test_expiry_after_2049_has_four_digits_for_the_year():
-    validity = der(0x30, der(0x17, b"200101000000Z"), der(0x18, b"20600101000000Z"))
-    certificate = der(0x30, der(0x30, der(2, b"\1"), der(0x30), der(0x30), validity))
-    assert tls._end_of(certificate) == datetime(2060, 1, 1, tzinfo=UTC).timestamp()
 
 
 @pytest.mark.parametrize(

@@ -70,7 +70,6 @@ EXCEPTIONS = {
         client.transport.event_loop:EventLoop._drop_nodes
         floatingip.service:Service._report
         gateway.server:run
-        gateway.tls:_shown_by
         hooks.running.command_runner:Runner.begin_locked
     """,
 }

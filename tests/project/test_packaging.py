@@ -70,6 +70,7 @@ def test_public_names_need_no_extra():
     extras = [
         "fastapi",
         "uvicorn",
+        "cryptography",
         "google",
         "prometheus_client",
         "pydantic",

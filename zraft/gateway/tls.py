@@ -1,16 +1,20 @@
 """Loads a gateway's certificate, its key and the CA of its clients, and explains TLS errors."""
 
 import ssl
+import tempfile
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from math import inf
+from pathlib import Path
 
 from loguru import logger
 
 from zraft.errors import ConfigError
 from zraft.gateway.settings import Settings
-from zraft.named_files import by_name
+from zraft.named_files import by_name, is_special, reading
+from zraft.supervisor.gateways import how_to_install
 
 NEAR_S = 14 * 86_400
 """A certificate that expires within this time gets a warning."""
@@ -30,14 +34,6 @@ _MEANINGS = {
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the client says that --cert has expired",
 }
 """By the reason that OpenSSL gives."""
-_BEFORE_VALIDITY = 3
-"""How many fields of a certificate come before its validity, apart from the optional version."""
-_LONG_FORM = 0x80
-"""In DER, a length byte with this bit gives the number of bytes that hold the length."""
-_EXPLICIT_VERSION = 0xA0
-"""The DER tag of the optional version."""
-_UTC_TIME = 0x17
-"""The DER tag of a time whose year has two digits."""
 
 
 class Tls:
@@ -47,7 +43,7 @@ class Tls:
     ----------
     ends : dict
         When the certificates expire, in seconds since 1970, by the name of their option. With several CAs, the latest
-        time counts.
+        time counts. An option is missing if its time cannot be read.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -113,24 +109,22 @@ def _load(settings: Settings) -> tuple[ssl.SSLContext, dict[str, float]]:
     context.set_alpn_protocols(["http/1.1", "h2"])  # So only clients of gRPC, which offer nothing else, get HTTP/2.
     options = f"--cert {settings.certificate}, --key {settings.key}"
     try:
-        context.load_cert_chain(
-            by_name(settings.certificate), settings.key and by_name(settings.key), _refuse_passphrase
-        )
-        ends = {"cert": _end_of(_shown_by(context))}
+        with _rereadable(settings.certificate) as (path, certificate):
+            context.load_cert_chain(path, settings.key and by_name(settings.key), _refuse_passphrase)
     except ssl.SSLError as error:
         reason = "--cert needs a certificate in PEM form, and --key the private key that belongs to it"
         raise ConfigError(f"{options}: {reason} ({error})") from error
     except OSError as error:
         raise ConfigError(f"{options}: cannot be used: {error}") from error
+    authorities = []
     if settings.client_ca is not None:
         try:
             context.load_verify_locations(by_name(settings.client_ca))
         except OSError as error:
             raise ConfigError(f"--client-ca {settings.client_ca}: cannot be used: {error}") from error
         context.verify_mode = ssl.CERT_REQUIRED
-        if authorities := context.get_ca_certs(binary_form=True):
-            ends["client-ca"] = max(map(_end_of, authorities))
-    return context, ends
+        authorities = context.get_ca_certs(binary_form=True)
+    return context, _ends(certificate, authorities)
 
 
 def _refuse_passphrase() -> str:
@@ -138,48 +132,45 @@ def _refuse_passphrase() -> str:
     raise ConfigError("--key: the private key has a passphrase; store it without one: openssl pkey -in KEY -out NEW")
 
 
-def _shown_by(context: ssl.SSLContext) -> bytes:
-    """Return the certificate that clients get, by a handshake in memory. The `ssl` module offers no other way."""
-    trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
-    to_server = ssl.MemoryBIO()
-    to_client = ssl.MemoryBIO()
-    client = trusting.wrap_bio(to_client, to_server)
-    server = context.wrap_bio(to_server, to_client, server_side=True)
-    for side in (client, server) * 3:  # They take turns; three rounds complete the handshake.
-        with suppress(ssl.SSLWantReadError):
-            side.do_handshake()
-    certificate = client.getpeercert(binary_form=True)
-    assert certificate is not None, "a server always shows one"
-    return certificate
+@contextmanager
+def _rereadable(path: Path) -> Iterator[tuple[Path, bytes]]:
+    """Yield a path at which OpenSSL can read a file, and the content. A pipe is copied, since it can be read once."""
+    with reading(path) as file:
+        content = file.read()
+    if not is_special(path):
+        yield path, content
+        return
+    with tempfile.NamedTemporaryFile() as copy:
+        copy.write(content)
+        copy.flush()
+        yield Path(copy.name), content
 
 
-def _end_of(certificate: bytes) -> float:
-    """Return ``notAfter`` of a certificate in DER that OpenSSL has accepted (RFC 5280, section 4.1)."""
-    _, content = _items(certificate)[0]
-    _, to_be_signed = _items(content)[0]
-    fields = _items(to_be_signed)
-    first_tag, _ = fields[0]
-    version_fields = 1 if first_tag == _EXPLICIT_VERSION else 0
-    _, validity = fields[version_fields + _BEFORE_VALIDITY]
-    tag, text = _items(validity)[1]  # The validity consists of notBefore and notAfter.
-    if tag != _UTC_TIME:
-        century = b""
+def _ends(certificate: bytes, authorities: list[bytes]) -> dict[str, float]:
+    """Return the value for `Tls.ends`, from the content of ``--cert`` and the authorities in DER."""
+    try:
+        from cryptography import x509  # noqa: PLC0415 - a gateway without TLS does not need it
+    except ModuleNotFoundError as error:
+        raise ConfigError(f"TLS needs the package cryptography; {how_to_install()}") from error
+
+    ends: dict[str, float] = {}
+    # The parser skips such a block, and would take the next certificate of the chain for the gateway's.
+    if b"-----BEGIN TRUSTED CERTIFICATE-----" in certificate:
+        _warn_of_unknown_end("cert", "it has a TRUSTED CERTIFICATE; convert that with: openssl x509 -in CERT -out NEW")
     else:
-        century = b"19" if text >= b"50" else b"20"
-    return datetime.strptime((century + text).decode(), "%Y%m%d%H%M%S%z").timestamp()
+        try:
+            ends["cert"] = x509.load_pem_x509_certificate(certificate).not_valid_after_utc.timestamp()
+        except (ValueError, x509.InvalidVersion) as error:
+            _warn_of_unknown_end("cert", str(error))
+    if authorities:
+        try:
+            latest = max(x509.load_der_x509_certificate(each).not_valid_after_utc for each in authorities)
+            ends["client-ca"] = latest.timestamp()
+        except (ValueError, x509.InvalidVersion) as error:
+            _warn_of_unknown_end("client-ca", str(error))
+    return ends
 
 
-def _items(content: bytes) -> list[tuple[int, bytes]]:
-    """Return tag and content of each value in DER."""
-    found = []
-    while content:
-        tag = content[0]
-        length = content[1]
-        start = 2
-        if length >= _LONG_FORM:
-            start += length - _LONG_FORM
-            length = int.from_bytes(content[2:start])
-        found.append((tag, content[start : start + length]))
-        content = content[start + length :]
-    return found
+def _warn_of_unknown_end(option: str, reason: str) -> None:
+    """Log that a certificate is used unwatched. OpenSSL accepts more forms than the parser."""
+    logger.warning("--{}: cannot read when the certificate expires, so there will be no warning: {}", option, reason)
