@@ -95,7 +95,7 @@ def read_key(text: str) -> str:
 
 def is_secret(text: str) -> bool:
     """Return whether a text seems to be the content of a secret file, so that no message may show it."""
-    return _LINE_WITH_KEY.search(text.removeprefix("\ufeff")) is not None
+    return _LINE_WITH_KEY.search(text) is not None
 
 
 def as_text(key: bytes) -> str:

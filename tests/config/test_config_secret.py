@@ -143,7 +143,7 @@ def test_only_the_cluster_keys_of_a_file_change(tmp_path: Path, form: str) -> No
     file = saved(tmp_path, form.format(nodes=NODES, key=OWN.secret, old=ONE.public))
     keyring = keyring_of(load(file, env={}))
     set_cluster_keys([file], [ONE.public, TWO.public])
-    bare = form.replace("'", "").replace(">\n    ", "")
+    bare = form.replace("'", "").replace(">\n    ", "").removeprefix("\ufeff")
     assert file.read_bytes().decode() == bare.format(nodes=NODES, key=OWN.secret, old=f'"{ONE.public} {TWO.public}"')
     keyring.read_again()
     assert (keyring.own, keyring.servers) == (OWN, (ONE.public, TWO.public))

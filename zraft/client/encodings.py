@@ -93,7 +93,7 @@ def _dump_json(value: Any) -> bytes:
 
 def _decode_json(data: bytes) -> Any:
     """Parse JSON in UTF-8, skipping the byte order mark that some editors write."""
-    return _parse_json(data.decode().removeprefix("\ufeff"))
+    return _parse_json(data.decode("utf-8-sig"))
 
 
 def _finite(text: str) -> float:

@@ -212,8 +212,8 @@ class _Source:
         return begin + len(self._text[begin : node.end_mark.index].rstrip())
 
     def _line_start(self, at: int) -> int:
-        """Return where the line with this position starts. A byte order mark is no part of the first line."""
-        return self._text.rfind("\n", 0, at) + 1 or int(self._text.startswith("\ufeff"))
+        """Return where the line with this position starts."""
+        return self._text.rfind("\n", 0, at) + 1
 
     def _line_end(self, at: int) -> int:
         return next(_REST_OF_LINE.finditer(self._text, at)).end()

@@ -27,7 +27,7 @@ _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\n": "", '"': '"', "\\": "\\", "$"
 
 def variables(text: str, file: str) -> dict[str, str]:
     """Return the variables in the text of a file; raise `ConfigError` with each line that is no assignment."""
-    text = re.sub(r"\r\n?", "\n", text.removeprefix("\ufeff"))  # Some editors write this mark.
+    text = re.sub(r"\r\n?", "\n", text)
     values = {}
     mistakes = []
     line = 1

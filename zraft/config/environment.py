@@ -224,9 +224,9 @@ def _text_of(path: Path, what: str) -> str:
     if len(raw) > FILE_BYTES_MAX:
         raise ConfigError(f"{path}: {what} is over 1 MiB; check the path")
     try:
-        return raw.decode()
+        return raw.decode("utf-8-sig")  # Some editors write a byte order mark.
     except UnicodeDecodeError as error:
-        line = raw.count(b"\n", 0, error.start) + 1
+        line = error.object.count(b"\n", 0, error.start) + 1
         raise ConfigError(f"{path}:{line}: {what} is not UTF-8; save it as UTF-8") from error
 
 

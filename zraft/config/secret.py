@@ -48,7 +48,7 @@ def _read(path: str | Path, *, once: bool = False) -> dict[KeyPair, str]:
     """Return the keys, each with its comment."""
     found: dict[KeyPair, str] = {}
     text = read_text(Path(path), "the secret file", once=once)
-    for number, line in enumerate(text.removeprefix("\ufeff").splitlines(), 1):
+    for number, line in enumerate(text.splitlines(), 1):
         key, *comment = _COMMENT.split(line.strip(), maxsplit=1)
         try:
             if key:

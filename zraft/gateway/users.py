@@ -87,7 +87,7 @@ def read_users(path: Path) -> dict[str, User]:
     users: dict[str, User] = {}
     mistakes = []
     content = read_text(path, "the file of users", once=True)
-    for number, line in enumerate(content.removeprefix("\ufeff").splitlines(), 1):
+    for number, line in enumerate(content.splitlines(), 1):
         text = line.strip()
         if not text or text.startswith("#"):
             continue
