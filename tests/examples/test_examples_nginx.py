@@ -84,7 +84,7 @@ class Site:
     @property
     def variables(self) -> dict[str, str]:
         """What `follow-leader` is to know."""
-        return {"NGINX_SERVICES": str(self.map), "NGINX_UPSTREAM": str(self.upstream), "NGINX": self.call}
+        return {"NGINX_SERVICES": str(self.map), "NGINX_UPSTREAM": str(self.upstream), "NGINX_COMMAND": self.call}
 
     def start(self) -> None:
         self.process = subprocess.Popen(self.call.split())
@@ -191,7 +191,7 @@ def test_interrupted_script_restores_old_file(site: Site):
     site.follow("n1", 1, code=1)
     before = site.upstream.read_bytes()
     slow = write_script(site.place / "slow", f"echo checks > {site.place}/checks\nexec sleep 60")
-    environment = os.environ | site.variables | {"ZRAFT_LEADER": "n2", "ZRAFT_TERM": "2", "NGINX": str(slow)}
+    environment = os.environ | site.variables | {"ZRAFT_LEADER": "n2", "ZRAFT_TERM": "2", "NGINX_COMMAND": str(slow)}
     run = subprocess.Popen([EXAMPLE / "follow-leader"], env=environment, start_new_session=True)
     eventually("it checks", (site.place / "checks").exists)
     assert site.upstream.read_bytes() != before
@@ -248,8 +248,9 @@ def led_by(clusters: Cluster) -> str | None:
     return done.stdout.split()[0] if done.returncode == 0 else None
 
 
-def test_nginx_does_not_get_the_variable_that_names_it(site: Site) -> None:
+def test_nginx_does_not_get_the_variable_of_its_own_name(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """It would read the value as a list of inherited sockets, and log an emergency."""
+    monkeypatch.setenv("NGINX", "nginx")
     assert "could not be reloaded" in site.follow("n1", 1, code=1)
     assert "NGINX" not in (site.place / "error.log").read_text()
 
