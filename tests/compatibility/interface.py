@@ -1,9 +1,13 @@
 """Prints as JSON what programs and people can use of the zraft that is on the path: commands, options, variables, names, signatures.
 
-``record.py`` adds this to ``interface.json`` at a release. A test compares that file with the code as it is.
+    python tests/compatibility/interface.py          what the manual of that zraft documents
+    python tests/compatibility/interface.py --all    all that exists
+
+``record.py`` writes the first to ``interface.json`` at a release. A test compares that file with the second.
 """
 
 import ast
+import importlib
 import inspect
 import io
 import json
@@ -12,63 +16,32 @@ import re
 import sys
 from contextlib import redirect_stdout, suppress
 from functools import cache
+from itertools import chain
+from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import msgspec
 import typer.main
 
 import zraft
-from zraft import config, errors
+from zraft import Client, DistDict, config, errors
 from zraft.cli import commands
-from zraft.client.client import Client
-from zraft.client.distdict import DistDict
+from zraft.client import Broker, Partition, Producer, Topic
 from zraft.config import schema
-from zraft.machines.catalog.records import Broker, Partition, Producer, Topic
-
-try:
-    from zraft.wire import events, requests
-except ImportError:  # Version 0.1.0.
-    from zraft import events, requests  # type: ignore[no-redef]
+from zraft.wire import events, requests
 
 RECORDS = (Broker, Topic, Partition, Producer)
 NOUNS = ("kv", "members", "history", "escort", "catalog")
-CLASSES = {
-    "zraft": "Applied AsyncClient Client DistDict OrderedSet Replicated StateMachine",
-    "zraft.client": "Contender Endpoints Event From Header Leadership Members Read Removed Revisions Status Topology Written",
-    "zraft.client.asynchronous": "AsyncElection AsyncKeyValueClient AsyncLease AsyncLock AsyncQueryWatch AsyncWatch",
-    "zraft.client.asyncparts": "AsyncBrokers AsyncCatalogClient AsyncEscortClient AsyncHistoryClient AsyncKeysClient"
-    " AsyncLeaseClient AsyncMembersClient AsyncPartitions AsyncProducers AsyncTopics",
-    "zraft.client.catalog": "Brokers CatalogClient Metadata Partitions Producers Topics",
-    "zraft.client.distdict": "DictWatch",
-    "zraft.client.escort": "EscortClient Formation March Position Step",
-    "zraft.client.history": "Candidacy Election HistoryClient HookRun LeaderPeriod",
-    "zraft.client.keys": "KeysClient",
-    "zraft.client.kv": "KeyValueClient",
-    "zraft.client.leaseclient": "LeaseClient",
-    "zraft.client.leases": "Lease LeaseView",
-    "zraft.client.locks": "Election Lock",
-    "zraft.client.members": "MembersClient",
-    "zraft.client.patterns.asynchronous": "AsyncOnce AsyncSemaphore AsyncSingleton AsyncSlot",
-    "zraft.client.patterns.once": "Once",
-    "zraft.client.patterns.semaphore": "Semaphore Slot",
-    "zraft.client.patterns.singleton": "Singleton",
-    "zraft.client.proxy": "BlockingMethod",
-    "zraft.client.querywatch": "QueryWatch",
-    "zraft.client.transactions": "Compare Delete Get Nested Put",
-    "zraft.client.watches": "Backlog Watch",
-    "zraft.cluster.embedded": "ChildNode",
-    "zraft.config": " ".join(name for name in config.__all__ if isinstance(getattr(config, name), type)),
-    "zraft.errors": " ".join(
-        name for name, kind in vars(errors).items() if isinstance(kind, type) and issubclass(kind, errors.ZraftError)
-    ),
-    "zraft.machines.catalog.records": "Broker Partition Producer Topic",
-    "zraft.machines.keys.commands": "Key",
-    "zraft.machines.kv.commands": "Change Field Found KeyValue Range TransactionResult",
-    "zraft.testing": "StateChanged",
-    "zraft.testing.node": "TestNode",
-    "zraft.wire.requests": "EntryView Member",
-}
-"""The classes that the manual hands to users, by module."""
+MODULES = ("zraft", "zraft.client", "zraft.config", "zraft.errors", "zraft.testing")
+"""The modules from which users import classes."""
+OTHER_CLASSES = (
+    "zraft.client.history:HookRun",
+    *(f"zraft.client.transactions:{name}" for name in ("Compare", "Delete", "Get", "Nested", "Put")),
+)
+"""The classes that the manual shows with another module."""
+HISTORY = ("changelog", "upgrading")
+"""The pages that also name what is gone."""
 
 
 def command_line(command: Any) -> Any:
@@ -77,7 +50,12 @@ def command_line(command: Any) -> Any:
         context = command.make_context("zraft", [], resilient_parsing=True)
         return {name: command_line(command.get_command(context, name)) for name in command.list_commands(context)}
     return {
-        "options": sorted(name for each in command.params if each.param_type_name == "option" for name in each.opts),
+        "options": sorted(
+            name
+            for each in command.params
+            if each.param_type_name == "option" and not each.hidden
+            for name in each.opts
+        ),
         "arguments": sum(each.param_type_name == "argument" for each in command.params),
     }
 
@@ -97,15 +75,27 @@ def methods(thing: Any) -> dict[str, list[str]]:
 
 
 def classes() -> dict[str, Any]:
-    """Return the members of each of the `CLASSES` that this version has."""
-    found = {}
-    for path in (f"{module}:{name}" for module, names in CLASSES.items() for name in names.split()):
-        try:
-            kind = pkgutil.resolve_name(path)
-        except (ImportError, AttributeError):
-            continue
-        found[path] = members(kind)
-    return found
+    """Return the members of each class that users can import, by the path under which they do so."""
+    found = {path: pkgutil.resolve_name(path) for path in OTHER_CLASSES}
+    for module in map(importlib.import_module, MODULES):
+        found |= {f"{module.__name__}:{name}": getattr(module, name) for name in exported(module)}
+    return {path: members(kind) for path, kind in found.items() if isinstance(kind, type)}
+
+
+def exported(module: ModuleType) -> list[str]:
+    """Return the names that a module offers."""
+    if module is errors:
+        return sorted(exit_codes())
+    return sorted(module.__all__)
+
+
+def exit_codes() -> dict[str, int]:
+    """Return the exit code of each exception."""
+    return {
+        name: kind.exit_code
+        for name, kind in vars(errors).items()
+        if isinstance(kind, type) and issubclass(kind, errors.ZraftError)
+    }
 
 
 def members(kind: type) -> dict[str, list[str]]:
@@ -133,7 +123,7 @@ def _assigned(module: str) -> dict[str, set[str]]:
 
 
 def interface() -> dict[str, Any]:
-    """Return everything that is promised to stay."""
+    """Return everything that users can reach, documented or not."""
     with Client(endpoints=["ipc:///nowhere/zraft"], timeout_s=0.1) as client:
         python = {"Client": methods(Client), "DistDict": methods(DistDict)}
         python["Client"]["__init__"] = list(inspect.signature(Client).parameters)
@@ -149,7 +139,7 @@ def interface() -> dict[str, Any]:
         "node run": node_options(),
         "python": python,
         "classes": classes(),
-        "names": sorted(zraft.__all__),
+        "names": {name: exported(importlib.import_module(name)) for name in MODULES if name != "zraft.errors"},
         "options": sorted(schema.OPTIONS),
         "variables": sorted({*config.VARIABLES, *config.HOOK_VARIABLES, *config.OTHER_VARIABLES}),
         "keys": {
@@ -157,11 +147,52 @@ def interface() -> dict[str, Any]:
             for kind in (requests.Status, requests.Member, requests.EntryView, events.Event, *RECORDS)
         },
         "events": sorted(events.KINDS),
-        "exit codes": {
-            name: kind.exit_code
-            for name, kind in vars(errors).items()
-            if isinstance(kind, type) and issubclass(kind, errors.ZraftError)
+        "exit codes": exit_codes(),
+    }
+
+
+def documented(everything: dict[str, Any], manual: Path) -> dict[str, Any]:
+    """Return the part of an interface that the pages in `manual` show as code.
+
+    Names are compared as words, so a member also counts if the pages mean another of the same name.
+    """
+    pages = [each for each in manual.rglob("*.md") if each.parent.name != "develop" and each.stem not in HISTORY]
+    code = {page: re.findall(r"(?s)```.*?```|`[^`]+`", page.read_text()) for page in pages}
+    file = (manual / "reference/configuration.yaml").read_text()
+    everywhere = " ".join([file, *chain(*code.values())])
+    words = {*re.findall(r"\w+", everywhere)}
+    # A member follows a dot, is called or defined, or stands alone. A `Config` has the keys of the file.
+    member = re.compile(r"(?<=\.)\w+|\w+(?=[(=])|(?<=`)\w+(?=[`:])")
+    member_names = {"__init__", *member.findall(everywhere), *re.findall(r"(\w+):", file)}
+    # The methods of the catalog and the escort have the names of their commands.
+    member_names |= {*re.findall(r"zraft (?:catalog(?: broker)?|escort) (\w+)", everywhere)}
+
+    def named(names: list[str]) -> list[str]:
+        return [name for name in names if name in words]
+
+    def shown_parameters(method: str, parameters: list[str]) -> list[str]:
+        calls = " ".join(re.findall(rf"\b{method}\(([^`]*)", everywhere))
+        return [each for each in parameters if re.search(rf"\b{each}\b", calls) or f"{each}=" in everywhere]
+
+    def described(owner: dict[str, list[str]]) -> dict[str, list[str]]:
+        """Return the documented members. The manual explains those that begin with ``submit_`` by one rule."""
+        return {
+            name: named(parameters) if name == "__init__" else shown_parameters(plain, parameters)
+            for name, parameters in owner.items()
+            if (plain := name.removeprefix("submit_")) in member_names
+        }
+
+    # The manual lists all commands and options, and has one rule for their variables, and one for all exceptions.
+    return everything | {
+        "python": {path: described(owner) for path, owner in everything["python"].items()},
+        "classes": {
+            path: described(owner)
+            for path, owner in everything["classes"].items()
+            if path.startswith("zraft.errors:") or path.partition(":")[2] in words
         },
+        "names": {module: named(names) for module, names in everything["names"].items()},
+        "keys": {kind: named(names) for kind, names in everything["keys"].items()},
+        "events": named(everything["events"]),
     }
 
 
@@ -179,4 +210,7 @@ def keys(kind: Any) -> list[str]:
 
 
 if __name__ == "__main__":
-    print(json.dumps(interface(), indent=1, sort_keys=True))
+    shown = interface()
+    if sys.argv[1:] != ["--all"]:
+        shown = documented(shown, Path(zraft.__file__).with_name("docs"))
+    print(json.dumps(shown, indent=1, sort_keys=True))
