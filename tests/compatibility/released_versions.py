@@ -1,13 +1,11 @@
-"""The code of released versions, taken from this repository's history, and their recorded data."""
+"""The code of the previous release, taken from this repository's history, and the recorded data of all releases."""
 
 import lzma
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -16,52 +14,10 @@ from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
 
-V0_1 = "8131aa2"
-"""Its data format is number 1."""
-V0_2 = "11ccf7c"
-"""Its data format is number 2."""
-V0_3 = "235df60"
-"""Its data format is number 3."""
-V0_6 = "232baa3"
-"""Its data format is number 4."""
-V0_8 = "8664eba"
-"""Its data format is number 5."""
-V0_10 = "333c29ca"
-"""Its data format is number 6."""
-V0_11 = "ac530597"
-"""Its data format is number 7."""
-V0_12 = "2cbaa31a"
-"""Its data format is number 8."""
-V0_13 = "39034eb8"
-"""Its data format is number 9."""
-V0_14 = "c8a2dc96"
-"""It has the same data format."""
-V0_15 = "fb83b18f"
-"""It has the same data format."""
-V0_16 = "5eadbed3"
-"""It has the same data format."""
-V0_17 = "3f06818b"
-"""Its data format is number 10."""
-V0_18 = "f2ca92e2"
-"""It has the same data format."""
-V0_19 = "4e9455b6"
-"""It has the same data format."""
-V0_20 = "05e57d92"
-"""It has the same data format."""
 LATEST = "a17d1eee"
-"""The previous release, 0.21. It has the same data format."""
+"""The previous release, 0.21."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
-_RECORDER = """
-def _record(event, arguments):
-    import os
-    if event == "exec" and getattr(arguments[0], "co_filename", "").startswith(__path__[0]):
-        with open(f"{__path__[0]}/../{os.getpid()}.loaded", "a") as file:
-            print(arguments[0].co_filename, file=file)
-
-__import__("sys").addaudithook(_record)
-"""
-"""At the end of ``zraft/__init__.py``, it makes each process list the files of zraft that it loads."""
 
 
 def unpack(commit: str, place: Path, *more: str, runs_commands: bool = True) -> Path:
@@ -80,16 +36,7 @@ def unpack(commit: str, place: Path, *more: str, runs_commands: bool = True) -> 
     subprocess.run(
         ["tar", "-x", "--no-same-owner", "--no-same-permissions"], input=archive.stdout, cwd=place, check=True
     )
-    if runs_commands and commit not in (V0_13, V0_14, V0_15, V0_16, V0_17, V0_18, V0_19, V0_20, LATEST):
-        _add_old_typer(place)
     return place
-
-
-def _add_old_typer(place: Path) -> None:
-    """Put an old typer beside a release, unless it is installed. The commands of 0.8 to 0.12 fail from 0.29 on."""
-    if tuple(map(int, version("typer").split(".")[:2])) >= (0, 29):
-        install = ["install", "--quiet", "--disable-pip-version-check", "--no-compile", "--target", place, "typer<0.29"]
-        subprocess.run([sys.executable, "-m", "pip", *install], check=True)
 
 
 def unpack_data(archive: Path, place: Path) -> None:
@@ -113,7 +60,7 @@ def mount_tally(cluster: Cluster) -> None:
 
 
 @contextmanager
-def old_cluster(place: str, commit: str = V0_1, nodes: int = 3) -> Iterator[tuple[Cluster, Path]]:
+def old_cluster(place: str, commit: str = LATEST, nodes: int = 3) -> Iterator[tuple[Cluster, Path]]:
     """Start a cluster of a released version, whose leader script notes its node; give it with the directory of its code."""
     with temporary_cluster(place) as made:
         code = unpack(commit, made.place / "code")
@@ -136,15 +83,3 @@ def install_over(code: Path) -> None:
     new = shutil.copytree(ROOT / "zraft", code / "new", ignore=shutil.ignore_patterns("__pycache__"))
     (code / "zraft").rename(code / "before")  # Not removed, since a keeper that starts may write compiled files there.
     new.rename(code / "zraft")
-
-
-def record_loading(code: Path) -> None:
-    """Make each process of this code list the files that it loads, in ``PID.loaded`` beside the package."""
-    with (code / "zraft/__init__.py").open("a") as file:
-        file.write(_RECORDER)
-
-
-def loaded_modules(record: Path) -> list[str]:
-    """Return the modules in a file of `record_loading`."""
-    paths = [Path(line).relative_to(record.parent).with_suffix("") for line in record.read_text().splitlines()]
-    return [".".join(path.parts).removesuffix(".__init__") for path in paths if path.name != "__main__"]

@@ -1,38 +1,47 @@
-"""The page on upgrading: the supervisor is upgraded too, and both ways back work."""
+"""The page on upgrading: stop, install and start, and both ways back."""
 
 import pytest
 
-from tests.cluster.cluster_rig import NODES
-from tests.compatibility.released_versions import LATEST, NEW, install_over, old_cluster
+from tests.compatibility.released_versions import LATEST, NEW, install_over, old_cluster, unpack
+from tests.promises.promises_pair_hosts import HOSTS, PairHosts, pair_hosts
 from tests.support.awaiting import eventually
-from zraft import __version__
+from tests.support.sandbox import ROOT
+from zraft import Client, __version__
 
 pytestmark = pytest.mark.processes
 
 
-def swap_back(code):
-    (code / "zraft").rename(code / "newer")
-    (code / "before").rename(code / "zraft")
+def upgraded(hosts: PairHosts) -> set[str]:
+    """Return the hosts whose nodes run this version."""
+    with Client(hosts.cluster.place / HOSTS[0] / "cluster.yaml", timeout_s=30) as client:
+
+        def versions() -> dict[str, str] | None:
+            found = {host: status.version for host, status in client.status().items() if status}
+            return found if len(found) == len(HOSTS) else None
+
+        return {host for host, version in eventually("all nodes answer", versions).items() if version == __version__}
 
 
 def test_cluster_goes_back_with_its_data_until_its_last_node_is_upgraded():
-    with old_cluster("zb", LATEST) as (cluster, code):
-        install_over(code)
-        for node in NODES[:2]:
-            cluster.control("restart", node)
-            cluster.await_leader(3)
-        cluster.run("leader", "--transfer", NODES[0])
-        cluster.run("kv", "put", "a", "new")
-        cluster.control("down")
-        swap_back(code)
-        cluster.up("--wait", nodes=3)
-        cluster.await_leader(3)
-        assert __version__ not in {each["version"] for each in cluster.reports().values()}
-        assert cluster.run("kv", "get", "a").stdout.strip() == "new"
+    """A pair of hooks runs all the while, and each start follows the stop on the host before."""
+    with pair_hosts() as hosts:
+        old = unpack(LATEST, hosts.cluster.place / "code")
+        hosts.code = dict.fromkeys(HOSTS, old)
+        hosts.start()
+        for host in "ab":
+            hosts.restart(host, ROOT)
+        assert upgraded(hosts) == {"a", "b"}
+        hosts.on("a", "leader", "--transfer", "a")
+        hosts.on("a", "kv", "put", "key", "new")
+        for host in "ab":
+            hosts.restart(host, old)
+        assert upgraded(hosts) == set()
+        assert hosts.on("a", "kv", "get", "key").strip() == "new"
+        hosts.check_that_starts_and_stops_alternate()
 
 
 def test_backup_from_before_the_upgrade_leads_back_to_an_older_format():
-    with old_cluster("zb", LATEST, nodes=1) as (cluster, _):
+    with old_cluster("zb", nodes=1) as (cluster, _):
         cluster.run("kv", "put", "a", "old")
         cluster.run("snapshot", "save", "before.snap")
         cluster.control("down")
@@ -45,37 +54,16 @@ def test_backup_from_before_the_upgrade_leads_back_to_an_older_format():
         assert cluster.run("kv", "get", "a").stdout.strip() == "old"
 
 
-def test_job_runs_through_a_rolling_upgrade_and_that_of_the_supervisor():
-    with old_cluster("zj", LATEST) as (cluster, code):
-        runs = cluster.place / "runs"
-        job = (
-            "--",
-            "flock",
-            "--nonblock",
-            "--conflict-exit-code",
-            "99",
-            "lock",
-            "sh",
-            "-c",
-            "echo $ZRAFT_TERM >> runs; exec sleep 1000",
-        )
-
-        def runs_the_job():
-            eventually("the verdict is OK", lambda: not cluster.run("status", "--strict", code=None).returncode)
-            eventually(
-                "the job of this term", lambda: runs.read_text().split()[-1] == str(cluster.await_leader(3).term)
-            )
-
+def test_saved_job_runs_again_after_stop_installation_and_start():
+    with old_cluster("zj") as (cluster, code):
+        led = cluster.place / "led"
+        eventually("the job runs", led.exists)
+        cluster.run("kv", "put", "a", "old")
         cluster.control("down")
-        cluster.up("--wait", *job, nodes=3)
+        led.unlink()
         install_over(code)
-        for node in NODES[:3]:
-            cluster.control("restart", node)
-            runs_the_job()
-            cluster.transfer(cluster.await_leader(3))
-            runs_the_job()
-        cluster.control("down")
         cluster.up("--wait", nodes=3)
-        runs_the_job()
+        eventually("the job runs again", led.exists)
+        eventually("the verdict is OK", lambda: not cluster.run("status", "--strict", code=None).returncode)
         assert {each["version"] for each in cluster.reports().values()} == {__version__}
-        assert "exit code 99" not in cluster.run("hooks", "history").stdout, "two jobs have run at once"
+        assert cluster.run("kv", "get", "a").stdout.strip() == "old"

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.compatibility.released_versions import LATEST, NEW, ROOT, V0_12, V0_13, unpack
+from tests.compatibility.released_versions import LATEST, NEW, ROOT, unpack
 from tests.compatibility.writer import Writer
 from tests.discovery.conftest import name  # noqa: F401 - a fixture
 from tests.support.awaiting import PATIENCE_S, eventually
@@ -30,9 +30,9 @@ OLD_COMMANDS = (
 """What the latest release must still do on a cluster whose job is stopped."""
 
 
-def old_code(place: Path, release: str = LATEST) -> dict[str, str]:
-    """Return the variables with which a process runs a release, and finds the rigs of this checkout."""
-    code = unpack(release, place / "code")
+def old_code(place: Path) -> dict[str, str]:
+    """Return the variables with which a process runs the latest release, and finds the rigs of this checkout."""
+    code = unpack(LATEST, place / "code")
     variables = {"PYTHONPATH": f"{code}:{ROOT}"}
     words = [sys.executable, "-c", "import zraft; print(zraft.__file__)"]
     assert subprocess.check_output(words, cwd=place, env=variables, text=True).startswith(str(code))
@@ -51,13 +51,10 @@ def await_three_voters(config: Path | None) -> set[str]:
         return eventually(lambda: f"three voters, not {client.status()}", found)
 
 
-@pytest.mark.parametrize(
-    "release", [LATEST, *(pytest.param(each, marks=pytest.mark.thorough) for each in (V0_12, V0_13))]
-)
-def test_encrypted_cluster_of_joined_hosts_is_upgraded(release: str) -> None:
+def test_encrypted_cluster_of_joined_hosts_is_upgraded() -> None:
     """A leader script runs all the while: after each step again, and never twice."""
     with temporary_cluster("zj") as hosts:
-        old, port = old_code(hosts.place, release), free_ports_in_a_row(3)
+        old, port = old_code(hosts.place), free_ports_in_a_row(3)
         script = write_program(hosts.place / "lead", f"#!/bin/sh\n{LEADS.format(place=hosts.place)}\n")
 
         def on(host: str, code: dict[str, str], *words: str) -> str:
@@ -83,24 +80,19 @@ def test_encrypted_cluster_of_joined_hosts_is_upgraded(release: str) -> None:
         writer = Writer(hosts.place / "app.yaml")
         for host in "abc":
             writer.goes_on()
-            hosts.environment |= NEW
-            assert release != V0_12 or "needs zraft 0.13" in hosts.run("member", "drain", "b", code=2).stderr
-            if release != LATEST:
-                refusal = hosts.run("job", "stop", code=2).stderr
-                assert {*refusal.partition("upgrade ")[2].strip().split(", ")} == {
-                    each for each in "abc" if each >= host
-                }
-            on(host, NEW, "cluster", "down")
+            on(host, old, "cluster", "down")
             writer.goes_on()
             on(host, NEW, "cluster", "up", "--detach", "--wait")
             hosts.remember()
             assert await_three_voters(hosts.place / host / "cluster.yaml") == {*"abc"}
             eventually("the leader script runs", (hosts.place / "held").exists)
             eventually("the verdict is OK", is_ok)
+            on(host, old, "kv", "put", "upgraded", host)
+            assert on(host, old, "kv", "get", "upgraded").strip() == host
         on("c", NEW, "job", "stop")
         assert not (hosts.place / "held").exists()
         writer.goes_on()
-        for words in OLD_COMMANDS if release == LATEST else ():
+        for words in OLD_COMMANDS:
             on("a", old, *words.split())
         assert "job start" in " ".join(on("a", old, "status").split())
         on("b", NEW, "job", "start", "--watch", "0")

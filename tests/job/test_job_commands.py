@@ -1,4 +1,4 @@
-"""``zraft job status`` and ``zraft job logs`` with real nodes: on three hosts, with client keys, and with 0.16."""
+"""``zraft job status`` and ``zraft job logs`` with real nodes: on three hosts, and with client keys."""
 
 import json
 import os
@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.compatibility.released_versions import NEW, V0_16, unpack
+from tests.compatibility.released_versions import NEW
 from tests.keys.keyed_cluster import keyed_cluster
 from tests.support.awaiting import eventually
 from tests.support.ports import free_ports_in_a_row
@@ -35,7 +35,7 @@ def running(cluster, *where, but=None):
     """Wait until the job is ready on another node than `but`; return its status."""
 
     def ready():
-        done = cluster.run("job", "status", "--json", *where, code=None, **NEW)
+        done = cluster.run("job", "status", "--json", *where, code=None)
         job = json.loads(done.stdout)
         assert (done.returncode == 0) is (job["phase"] == "running")
         return job["phase"] == "running" and job["node"] != but and job
@@ -123,12 +123,9 @@ def test_wait_on_a_standby_says_that_it_has_seen_the_job_of_another_host():
         assert re.search("put them into .*job.env", said.stderr)
 
 
-@pytest.mark.parametrize("release", [None, V0_16])
-def test_followed_output_has_each_line_once_across_a_failover(release):
+def test_followed_output_has_each_line_once_across_a_failover():
     """Output ended at a move in hashicorp/nomad#10308, and was repeated in FoldingAtHome/fah-issues#507."""
     with temporary_cluster("zj") as cluster:
-        if release:
-            cluster.environment["PYTHONPATH"] = str(unpack(release, cluster.place / "code"))
         cluster.up("--", "sh", "-c", COUNTER, nodes=3)
         first = running(cluster)["node"]
         with following(cluster, "job", "logs", "-n", "1000") as followed:
@@ -145,16 +142,16 @@ def test_followed_output_has_each_line_once_across_a_failover(release):
             numbers = [int(number) for each, number in lines if each == run]
             assert numbers == list(range(1, len(numbers) + 1))
 
-        with cluster.sandbox.running_command([*cluster.command, "job", "logs", "-f"], cluster.place, **NEW) as reader:
+        with cluster.sandbox.running_command([*cluster.command, "job", "logs", "-f"], cluster.place) as reader:
             reader.stdout.readline()
             reader.stdout.close()
             assert reader.wait(30) == 141
 
-        cluster.run("job", "restart", "--watch", "0", **NEW)
+        cluster.run("job", "restart", "--watch", "0")
         assert running(cluster)["restarts"] == 1
         cluster.control("down")
-        assert json.loads(cluster.run("job", "status", "--json", code=3, **NEW).stdout)["phase"] == "unknown"
-        cluster.run("job", "logs", code=3, **NEW)
+        assert json.loads(cluster.run("job", "status", "--json", code=3).stdout)["phase"] == "unknown"
+        cluster.run("job", "logs", code=3)
 
 
 def test_each_key_sees_what_its_role_allows_also_beside_a_busy_store():

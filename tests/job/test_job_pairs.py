@@ -9,7 +9,6 @@ import subprocess
 import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.compatibility.released_versions import NEW, V0_17, install_over, unpack
 from tests.job.job_trials import job
 from tests.support.awaiting import alive, eventually
 from zraft.config.edit import with_value
@@ -270,19 +269,3 @@ def test_stop_fails_beside_a_process_that_the_node_cannot_kill(cluster):
     assert alive(pid)
     os.kill(pid, signal.SIGKILL)
     job(cluster, "stop", "--strict")
-
-
-def test_nodes_of_two_versions_stop_and_start_a_pair(cluster):
-    code = unpack(V0_17, cluster.place / "code")
-    cluster.environment["PYTHONPATH"] = str(code)
-    cluster.up("--wait", *PAIR, nodes=3)
-    install_over(code)
-    cluster.control("restart", "n1")
-    for node in ("n1", "n2"):
-        cluster.await_leader(3)
-        cluster.run("leader", "--transfer", node)
-        eventually(f"the service is on {node}", lambda node=node: copies(cluster) == [f"{node}-1"])
-        job(cluster, "stop", "--strict", **NEW)
-        assert copies(cluster) == []
-        started = job(cluster, "start", **NEW)["node"]
-        assert copies(cluster) == [f"{started}-1"]

@@ -15,12 +15,10 @@ from zraft.client.job.power_offs import PowerOffResult
 from zraft.client.job.removal import awaited_holder_warning
 from zraft.client.observe.findings import Level
 from zraft.client.observe.verdict import judge
-from zraft.cluster.job import newer_settings
 from zraft.cluster.job.hook_notes import hook_notes, unread_variables
 from zraft.config import load
 from zraft.config.effective import Report as Settings
 from zraft.config.effective import settings_of
-from zraft.config.job.definition import Job
 from zraft.hooks.checking.host_loss import host_loss
 from zraft.hooks.checking.host_loss_line import describe
 from zraft.hooks.deciding.last_cleanup import LastCleanup
@@ -214,13 +212,6 @@ def test_only_the_power_off_hook_gets_the_target(configured):
     config = configured(f"  leader: {{run: /bin/true, mode: oneshot}}\n  follower: {line}\n  power_off: {line}\n")
     assert not unread_variables(config, {"power_off": "--power-off-script"}, {})
     assert "$ZRAFT_TARGET" in unread_variables(config, {"follower": "--follower-script"}, {})[0]
-
-
-def test_older_release_is_not_given_the_new_keys(configured):
-    job = Job.of(configured(f"{PAIR}{HOOK}  on_power_off_failure: block\n").hooks)
-    assert newer_settings.unknown_to_nodes(job, ["0.19.0"]) == ["--power-off-script", "--on-power-off-failure"]
-    assert newer_settings.unknown_to_nodes(job, ["0.20.0"]) == []
-    assert newer_settings.unknown_to_supervisor("hooks.power_off: no such option") == ["--power-off-script"]
 
 
 def test_nodes_that_differ_in_the_hook_are_named(configured):

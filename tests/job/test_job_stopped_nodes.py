@@ -7,9 +7,8 @@ import subprocess
 import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.compatibility.released_versions import NEW, V0_18, unpack
 from tests.job.job_trials import job
-from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S
 from tests.support.executables import write_script
 from zraft.config.edit import with_value
 
@@ -142,12 +141,3 @@ def test_member_removal_asks_on_a_terminal_and_warns_otherwise(cluster):
     (second,) = {*copies(cluster)} - {first}
     (cluster.place / f"busy-{second}").touch()
     assert named(cluster.run("member", "remove", second).stderr) == [second]
-
-
-def test_supervisor_and_nodes_of_the_last_release_are_judged_too(cluster):
-    cluster.environment["PYTHONPATH"] = str(unpack(V0_18, cluster.place / "code"))
-    cluster.up("--wait", *PAIR, nodes=3)
-    holder = break_holder(cluster)
-    assert named(cluster.run("cluster", "restart", holder, code=1, **NEW).stderr) == [holder]
-    eventually("the job has moved", lambda: len(copies(cluster)) == 2)
-    assert named(cluster.run("cluster", "down", code=1, **NEW).stderr) == [holder]

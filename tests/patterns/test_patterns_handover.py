@@ -1,7 +1,6 @@
 """Work that ends within `grace_s` never overlaps, and zraft changes nothing in the program for that."""
 
 import asyncio
-import os
 import subprocess
 import sys
 import threading
@@ -11,7 +10,6 @@ from contextlib import suppress
 import pytest
 from fastapi.concurrency import run_in_threadpool
 
-from tests.compatibility.released_versions import V0_11, V0_12, unpack
 from tests.patterns.jobs import Events, in_line
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client
@@ -201,27 +199,6 @@ def test_cancelled_close_still_hands_over(zraft_client):
 
     asyncio.run(scenario())
     eventually("the key is gone", lambda: not [*zraft_client.kv.list()])
-
-
-@pytest.mark.parametrize("commit", [V0_11, V0_12])
-def test_released_standby_waits_for_the_grace_and_hands_back(zraft_client, older_thread, tmp_path, commit):
-    program = (
-        "import sys, time, zraft; zraft.Client().singleton('job', lambda: print(time.monotonic(), flush=True)); input()"
-    )
-    job, code = zraft_client.singleton("job", grace_s=1), unpack(commit, tmp_path, runs_commands=False)
-    in_line(zraft_client, 1)
-    pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
-    with subprocess.Popen(
-        [sys.executable, "-c", program], cwd=code, env={**os.environ, "PYTHONPATH": str(code)}, **pipes
-    ) as old:
-        in_line(zraft_client, 2)
-        began = time.monotonic()
-        job.close()
-        assert float(old.stdout.readline()) >= began + 1
-        with zraft_client.singleton("job") as new:
-            eventually("the new one waits", lambda: new.was_standby)
-            assert old.communicate(b"\n", PATIENCE_S) == (b"", b"")
-            eventually("the handover", lambda: new.is_active)
 
 
 UNTOUCHED = """

@@ -10,7 +10,6 @@ from contextlib import ExitStack, suppress
 import pytest
 from msgspec.structs import replace
 
-from tests.compatibility.released_versions import V0_12, unpack
 from tests.patterns.jobs import in_line
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft.client.lockholders import own_note, read_note
@@ -89,7 +88,7 @@ def test_restarted_server_removes_all_its_former_workers(zraft_client, start):
         killed(each)
     with zraft_client.singleton("job") as job:
         eventually("the failover", lambda: job.is_active)
-    eventually("no witness is left", lambda: not any(witness.is_unmarked(each.note.witness) for each in workers))
+    eventually("no witness is left", lambda: not any(witness.exists(each.note.witness) for each in workers))
 
 
 def test_standby_behind_another_host_removes_only_the_holder(zraft_client, start):
@@ -105,12 +104,6 @@ def test_standby_behind_another_host_removes_only_the_holder(zraft_client, start
 def test_holder_without_fast_handover_keeps_its_ttl(zraft_client, start):
     tell(holder := start("options = {}"))
     assert keeps_its_key(zraft_client, start, killed(holder))
-
-
-def test_released_holder_with_a_child_keeps_its_ttl(zraft_client, start, tmp_path):
-    holder = start(f"options = {{}}; sys.path.insert(0, '{unpack(V0_12, tmp_path, runs_commands=False)}')")
-    tell(holder, "os.system('sleep 60 &')")
-    assert holder.note.witness and keeps_its_key(zraft_client, start, killed(holder))
 
 
 def test_stopped_holder_has_not_ended(zraft_client, start):
@@ -142,7 +135,7 @@ def test_later_key_of_the_same_name_stays(zraft_client, start):
     zraft_client.kv.delete(holder.key)
     zraft_client.kv.put(holder.key, "later")
     Reaper(zraft_client.kv, own_identity(), [entry])
-    eventually("the reaper is done", lambda: not witness.is_unmarked(holder.note.witness))
+    eventually("the reaper is done", lambda: not witness.exists(holder.note.witness))
     assert zraft_client.kv.get(holder.key) == b"later"
 
 

@@ -4,6 +4,7 @@ import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.promises.promises_joined import listen
@@ -39,6 +40,20 @@ class PairHosts:
         for host in others:
             self.on(host, "join", token, "--id", host, *listen(), *pair)
         self.holder()
+
+    def restart(self, host: str, source: Path) -> None:
+        """Stop a host's node, start it with the code in `source`, and wait until the cluster is whole."""
+        self.on(host, "cluster", "down")
+        self.code[host] = source
+        self.on(host, "cluster", "up", "--detach")
+        self.holder()
+
+    def check_that_starts_and_stops_alternate(self) -> None:
+        """Check that the service has moved, and has each time stopped before it started again."""
+        events = self.events()
+        started = [each.removeprefix("start ") for each in events[::2]]
+        assert len(started) > 1
+        assert events == [f"{event} {host}" for host in started for event in ("start", "stop")][:-1]
 
     def events(self) -> list[str]:
         return self.record.read_text().splitlines()

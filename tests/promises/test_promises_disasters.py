@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.compatibility.released_versions import V0_11, unpack
+from tests.compatibility.released_versions import LATEST, unpack
 from tests.promises.promises_hosts import Host, configure, local_nodes
 from tests.promises.promises_joined import listen
 from tests.support.awaiting import SOON_S, eventually
@@ -27,12 +27,12 @@ RETURNS = size(2, 20)
 
 
 class Hosts:
-    """The joined hosts a, b and c, whose nodes run as under systemd; `old` names those with version 0.11."""
+    """The joined hosts a, b and c, whose nodes run as under systemd; `old` names those with the previous release."""
 
     def __init__(self, here: Host, old: str = "") -> None:
         self.here, self.path, self.old, self.nodes = here, here.place.path, old, {}
         here.place.environment |= {"ZRAFT_HOOKS_GRACE_MS": "300"}
-        self.code = unpack(V0_11, self.path / "old") if old else None
+        self.code = unpack(LATEST, self.path / "old") if old else None
         self.listen = {name: listen() for name in "abc"}
         self.script = write_script(
             here.place.path / "lead.sh", f'echo "$ZRAFT_NODE $ZRAFT_FENCING_TOKEN" >> {self.path}/led; exec sleep 1000'
@@ -162,9 +162,8 @@ def fetched(url: str) -> str:
     return ""
 
 
-@pytest.mark.parametrize("old", ["", pytest.param("ab", marks=pytest.mark.thorough)], ids=["0.12", "0.11"])
-def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host, old: str) -> None:
-    hosts = Hosts(here, old)
+def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host) -> None:
+    hosts = Hosts(here)
     hosts.recover_c()
     with Client(hosts.path / "app.yaml", timeout_s=2) as client:
         client.kv.put("greeting", b"new")
@@ -182,16 +181,14 @@ def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host
             )
         assert hosts["a"].zraft("kv", "get", "greeting") == "old side"
         hosts.start("c")
-        hosts.until("c" if old else "abc", "the sides meet", lambda seen: seen.leader and seen.rivals)
+        hosts.until("abc", "the sides meet", lambda seen: seen.leader and seen.rivals)
         client.kv.put("greeting", b"newest")
         assert next(watch).entry.value == b"newest"
     for file in ("a/.zraft/cluster.yaml", "c/.zraft/cluster.yaml", "app.yaml"):
         said = here.zraft("status", "--check", "--config", file, code=3)
         assert "SPLIT BRAIN  2 clusters serve: c | a b." in said and not re.search("removed|member replace", said)
-        assert len(re.findall(r"last\s+write:\s+20\d\d-", said)) == (1 if old else 2)
+        assert len(re.findall(r"last\s+write:\s+20\d\d-", said)) == 2
     assert re.search(r"ERROR.*SPLIT BRAIN.*To keep c", here.output)
-    if old:
-        return
     for name in "abc":  # A node updates the warning in its replies only once a second.
         words = ("kv", "get", "greeting", "--stale", "--node", name)
         eventually(f"{name} warns", lambda name=name, words=words: "SPLIT BRAIN" in hosts[name].zraft(*words))

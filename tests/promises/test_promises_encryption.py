@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.released_versions import V0_3, unpack
+from tests.compatibility.released_versions import LATEST, unpack
 from tests.promises.promises_hosts import Host, configure, entry
 from tests.support.awaiting import eventually
 from tests.support.executables import write_script
@@ -19,7 +19,7 @@ from tests.support.networktools import needs_root_and
 from tests.support.ports import free_port
 from tests.support.sandbox import ZRAFT
 from tests.support.worker import Worker
-from zraft import Client, config, errors
+from zraft import Client, __version__, config, errors
 from zraft.config.secret import read_secret
 from zraft.keys import as_bytes, fingerprint, new_pair
 
@@ -114,8 +114,8 @@ def change_the_secret(here: Host, nodes: Nodes, writer: Writer) -> None:
 def test_released_cluster_is_upgraded_encrypted_and_given_a_new_secret(here: Host) -> None:
     path, listed, nodes = here.place.path, on_loopback(), Nodes(here)
     file = configure(here.place, listed)
-    nodes.start(*NODES, under=("env", f"PYTHONPATH={unpack(V0_3, path / 'code')}"))
-    assert {row["version"] for row in (here.leader(), *here.statuses().values())} == {"0.3.0"}
+    nodes.start(*NODES, under=("env", f"PYTHONPATH={unpack(LATEST, path / 'code')}"))
+    assert __version__ not in {row["version"] for row in (here.leader(), *here.statuses().values())}
     with closing(Writer(file, "plain")) as plain, Worker(plain.write, LOAD_PAUSE_S):
         for _ in nodes.restart_each():
             plain.goes_on()

@@ -18,7 +18,6 @@ from contextlib import suppress
 
 import pytest
 
-from tests.compatibility.released_versions import V0_13, unpack
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_pages import Reader, await_verdict, blocks
@@ -565,19 +564,3 @@ def test_dead_host_is_replaced_as_written(site: Site):
     with site.client.repeating(writes) as site.written:
         site.settle()
         drain(site, site.a, site.d)
-
-
-def test_recipe_of_0_13_is_upgraded_as_written(site: Site, place: Sandbox):
-    (upgrade,) = [block for block in blocks("upgrading", "sh") if "scripts/examples/redis" in block]
-    old = unpack(V0_13, place.path / "old")
-    servers, nodes = re.findall(
-        r"^```sh\n(.*?)^```$", (old / "zraft/docs/redis.md").read_text(), re.DOTALL | re.MULTILINE
-    )[:2]
-    site.follow(servers.replace("cp -r scripts", f"cp -r {old}/scripts") + nodes)
-    with site.client.repeating(writes) as site.written:
-        site.settle()
-        site.follow(upgrade)
-        site.settle()
-        site.a.zraft("member", "drain", "a")
-        site.settle()
-        assert site.primary is site.b
