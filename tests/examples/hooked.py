@@ -12,6 +12,7 @@ from tests.support.awaiting import PATIENCE_S
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
+from zraft.job.scriptenv import _path_env
 
 EXAMPLES = ROOT / "scripts" / "examples"
 
@@ -38,7 +39,9 @@ def run_as_hook(
     variables
         What the configuration adds to the environment.
     """
-    program = Program(tuple(map(str, run)), env=variables)
+    program = Program(
+        tuple(map(str, run)), env=variables, path_env=_path_env(variables.get("PATH", os.environ["PATH"]))
+    )
     settings = HookSettings(node, "demo", {event: program}, 5_000, dict(os.environ), config, {})
     role = "leader" if event == "leader" else "follower"
     order = run_order(settings, event, 1, RunContext(role, None, term, "election", node, None, 1))

@@ -254,12 +254,12 @@ def test_script_log_has_only_the_output_of_the_users_scripts(is_json):
 def test_quiet_supervisor_prints_the_last_words_of_a_job():
     with open("screen", "wb") as screen:
         printer = QuietPrinter(screen.fileno(), Prefixer(["n1"], colour=False))
-        printer.line("n1", f"{echo.MARK}the monitor shows this")
+        printer.line("n1", echo.encode(echo.Printed("the monitor shows this", 1)).rstrip())
         printer.signalled()
-        for text in ("a line of the log", f"{echo.MARK}bye"):
+        for text in ("a line of the log", echo.encode(echo.Printed("bye", 2)).rstrip()):
             printer.line("n1", text)
         printer.close(10)
-    assert Path("screen").read_text() == "n1    | bye\n"
+    assert Path("screen").read_text().partition(" ")[2] == "n1    | bye\n"  # After the time.
 
 
 @pytest.mark.parametrize("first", [(), ("A=1 2",)])

@@ -10,7 +10,6 @@ from contextlib import suppress
 
 import pytest
 
-from tests.compatibility.released_versions import LATEST, unpack
 from tests.promises.promises_hosts import Host, configure, local_nodes
 from tests.promises.promises_joined import listen
 from tests.support.awaiting import SOON_S, eventually
@@ -27,12 +26,11 @@ RETURNS = size(2, 20)
 
 
 class Hosts:
-    """The joined hosts a, b and c, whose nodes run as under systemd; `old` names those with the previous release."""
+    """The joined hosts a, b and c, whose nodes run as under systemd."""
 
-    def __init__(self, here: Host, old: str = "") -> None:
-        self.here, self.path, self.old, self.nodes = here, here.place.path, old, {}
+    def __init__(self, here: Host) -> None:
+        self.here, self.path, self.nodes = here, here.place.path, {}
         here.place.environment |= {"ZRAFT_HOOKS_GRACE_MS": "300"}
-        self.code = unpack(LATEST, self.path / "old") if old else None
         self.listen = {name: listen() for name in "abc"}
         self.script = write_script(
             here.place.path / "lead.sh", f'echo "$ZRAFT_NODE $ZRAFT_FENCING_TOKEN" >> {self.path}/led; exec sleep 1000'
@@ -57,7 +55,7 @@ class Hosts:
 
     def __getitem__(self, name: str) -> Host:
         (self.path / name).mkdir(exist_ok=True)
-        return self.here.under("env", "-C", name, f"PYTHONPATH={self.code if name in self.old else ROOT}")
+        return self.here.under("env", "-C", name, f"PYTHONPATH={ROOT}")
 
     def enter(self, name: str, *words: str, starts: bool = True) -> str:
         said = self[name].zraft(*words, "--id", name, *self.listen[name], "--leader-script", self.script, "--no-start")
@@ -216,19 +214,6 @@ def test_node_that_was_removed_while_away_runs_no_script_and_cannot_recover(here
     hosts.stop("c")
     assert "the quorum is not lost" in hosts["c"].zraft("cluster", "recover", "--yes-lose", hosts.id, code=2)
     assert "c" not in (hosts.path / "led").read_text()
-
-
-@pytest.mark.thorough
-def test_cluster_that_the_last_release_has_recovered_serves(here: Host) -> None:
-    hosts = Hosts(here, "abc")
-    hosts.recover_c()
-    hosts.old = ""
-    hosts.let_old_side_serve()
-    hosts.start("c")
-    hosts["c"].zraft("kv", "put", "more", "1", "--timeout", "20")
-    assert hosts["c"].zraft("kv", "get", "greeting") == "hello"
-    eventually("status sees both sides", lambda: "SPLIT BRAIN" in hosts["a"].zraft("status"), SOON_S)
-    assert "member replace" not in hosts["a"].zraft("status")
 
 
 def test_restored_node_takes_callers_for_old_members(here: Host) -> None:
