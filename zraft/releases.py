@@ -1,7 +1,6 @@
-"""The rule for rolling upgrades: a node serves beside nodes of the previous release, and of no older one."""
+"""The version of zraft, and the rule for upgrades: a node serves beside nodes of the previous release, no older."""
 
-import re
-
+VERSION = "0.22.0"
 PREVIOUS = "0.21"
 """The oldest release whose nodes may run beside this one's. The data of every release still opens."""
 FULL_STOP = "stop all nodes, upgrade them, and start them again; see zraft help upgrading"
@@ -14,4 +13,5 @@ def is_old_release(version: str) -> bool:
 
 
 def _numbers(version: str) -> list[int]:
-    return [int(each) for each in re.findall("[0-9]{1,9}", version)]
+    """Return the numbers of a version. A peer has sent it, so it may be any text."""
+    return [int(each) for each in version[:20].split(".") if each.isdecimal()]

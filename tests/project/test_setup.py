@@ -72,7 +72,8 @@ def project(tmp_path: Path) -> Project:
     for name in MODULES:
         (path / "zraft" / name).parent.mkdir(parents=True, exist_ok=True)
         (path / "zraft" / name).touch()
-    (path / "zraft/__init__.py").write_text('__version__ = "1.0"\n')
+    (path / "zraft/__init__.py").touch()
+    (path / "zraft/releases.py").write_text('VERSION = "1.0"\n')
     (path / "zraft/unused.py").touch()
     (path / "venv.py").write_text(VENV)
     (path / "ensurepip.py").write_text(ENSUREPIP)
@@ -103,7 +104,7 @@ def test_zraft_is_installed_again_only_if_it_has_changed(project: Project) -> No
     assert not project.installs_zraft("--tests")
     required = (project.path / ".venv/zraft-requirements.txt").read_text()
     assert "pytest" in required and "zraft" not in required, "an index may have a stranger's package of that name"
-    (project.path / "zraft/__init__.py").write_text('__version__ = "1.10"\n')
+    (project.path / "zraft/releases.py").write_text('VERSION = "1.10"\n')
     assert project.installs_zraft()
     (project.path / ".venv/bin/zraft").unlink()
     assert project.installs_zraft()

@@ -1,7 +1,9 @@
 """The headings of the page "Troubleshooting" are texts that zraft prints, and the manual explains ``status --json``."""
 
 import ast
+import errno
 import json
+import os
 import re
 from collections.abc import Iterator
 from functools import cache
@@ -40,9 +42,9 @@ def strings(node: ast.AST) -> Iterator[str]:
 
 @cache
 def messages() -> list[str]:
-    """Return the strings of the source, and the text of a divergence, which is joined from several."""
+    """Return the strings of the source, the text of a divergence, which is joined from several, and that of a full disk."""
     trees = (ast.parse(file.read_text()) for file in (ROOT / "zraft").rglob("*.py"))
-    return [DIVERGENCE.text, *(text for tree in trees for text in strings(tree))]
+    return [DIVERGENCE.text, os.strerror(errno.ENOSPC), *(text for tree in trees for text in strings(tree))]
 
 
 def is_printed(text: str) -> bool:

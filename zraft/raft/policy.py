@@ -87,8 +87,10 @@ class Policy(msgspec.Struct, frozen=True):
     """The operator has declared this process the member, although the log has another address."""
     machines: Schemas = {}
     """The users' machines of this node, which it tells its leader."""
+    is_old_release: Callable[[str], bool] = lambda version: False
+    """Judges a member's version. Nodes that are too old get no entries."""
     required_level: int = 0
-    """Nodes that know only older feature levels get no entries."""
+    """Nor do nodes that know only older feature levels."""
     required_machines: Schemas = {}
     """Nor do nodes that lack something of these machines, as `lacks_any` judges."""
     lacks_any: Callable[[Schemas, Schemas], bool] = lambda offered, required: False

@@ -6,8 +6,8 @@ theirs before it starts; see `zraft.node.first_start`.
 
 from pathlib import Path
 
-from zraft import __version__
 from zraft.files import inherit_owner
+from zraft.releases import VERSION
 
 NAME = "version"
 
@@ -15,7 +15,7 @@ NAME = "version"
 def is_current(directory: Path) -> bool:
     """Return whether this version is known to have used the directory."""
     try:
-        return (directory / NAME).read_bytes() == f"{__version__}\n".encode()
+        return (directory / NAME).read_bytes() == f"{VERSION}\n".encode()
     except OSError:
         return False
 
@@ -25,4 +25,4 @@ def write(directory: Path) -> None:
     path = directory / NAME
     path.touch(0o600)
     inherit_owner(path)
-    path.write_text(f"{__version__}\n")
+    path.write_text(f"{VERSION}\n")

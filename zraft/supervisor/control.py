@@ -9,13 +9,13 @@ from typing import Any, NamedTuple, Self
 import msgspec
 import zmq
 
-from zraft import __version__
 from zraft.config import Config
 from zraft.config.endpoints import relocated
 from zraft.config.secret import keyring_of
 from zraft.errors import InvalidRequest, NotFound, OutcomeUnknown, ProtocolError, StorageError, Unavailable, ZraftError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
+from zraft.releases import VERSION
 from zraft.system import filelock
 from zraft.wire import names
 from zraft.wire.authenticator import Authenticator
@@ -155,7 +155,7 @@ class ControlServer:
 
     def reply(self, received: ReceivedRequest, *, exit_code: int = 0, message: str = "", result: object = None) -> None:
         """Send a reply, unless the client has disconnected."""
-        frame = _encode(Reply(received.request.id, os.getpid(), exit_code, message, result, __version__))
+        frame = _encode(Reply(received.request.id, os.getpid(), exit_code, message, result, VERSION))
         try:
             self.socket.send_multipart([received.identity, frame], zmq.NOBLOCK)
         except zmq.ZMQError as error:
@@ -248,10 +248,10 @@ class ControlClient:
         """Raise `OtherVersion` unless the supervisor runs this version; raises `Unavailable` like `ask`."""
         if self._version is None:
             self._exchange("version", None, timeout_s)  # Any reply will do, also that the verb is unknown.
-        if self._version != __version__:
+        if self._version != VERSION:
             other = f"zraft {self._version}" if self._version else "an older zraft"
             raise OtherVersion(
-                f"the supervisor runs {other}, and this command is of {__version__}; first stop and start the cluster"
+                f"the supervisor runs {other}, and this command is of {VERSION}; first stop and start the cluster"
                 " on this host: zraft cluster down, then zraft cluster up"
             )
 

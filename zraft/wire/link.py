@@ -18,10 +18,10 @@ from typing import NamedTuple, cast
 import msgspec
 import zmq
 
-from zraft import __version__
 from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
+from zraft.releases import VERSION
 from zraft.system.clock import monotonic
 from zraft.wire import handshakes, names, sockets, splitbrain
 from zraft.wire.addressing import Misdirected, OlderGeneration, OtherCluster, misled
@@ -203,7 +203,7 @@ class Connector(SocketFactory):
     def encode(self, request: Request, batch: bytes | None) -> list[bytes]:
         """Return the frames of a request that only the newest generation seen carries out."""
         if type(request) in _TELL_VERSION:
-            request = msgspec.structs.replace(request, version=__version__)
+            request = msgspec.structs.replace(request, version=VERSION)
         newest = self.newest
         if newest is not None and newest.seen and newest.generation != self.codec.generation:
             self.codec = Codec(self.codec.cluster_id, self._source, new_boot_id(), newest.generation)

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft import releases
 from zraft.client.transport.kept_channels import channels_for
 from zraft.client.transport.own_nodes import use_own_nodes
 from zraft.config import Config, Node
@@ -20,6 +19,7 @@ from zraft.config.secret import keyring_of
 from zraft.errors import InvalidRequest, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import Endpoints, NodeId, Role
+from zraft.releases import FULL_STOP, is_old_release
 from zraft.system.clock import monotonic
 from zraft.text import one_line, size_text
 from zraft.wire import names, requests, splitbrain
@@ -137,9 +137,9 @@ def read_status(result: object) -> Status | None:
 def about_old_leader(statuses: Iterable[Status | None]) -> str:
     """Return what to do if the leader's release is too old for this version's commands; else an empty text."""
     for status in statuses:
-        if status is not None and status.role == Role.LEADER and releases.is_old_release(status.version):
+        if status is not None and status.role == Role.LEADER and is_old_release(status.version):
             version = one_line(status.version)
-            return f"the leader {status.node} runs zraft {version}, too old for this command; {releases.FULL_STOP}"
+            return f"the leader {status.node} runs zraft {version}, too old for this command; {FULL_STOP}"
     return ""
 
 
