@@ -11,6 +11,7 @@ from zraft.raft.types import Endpoints
 from zraft.wire.comparison import Difference
 from zraft.wire.fitness import Condition
 from zraft.wire.generations import Generation, Side
+from zraft.wire.readiness import Outage
 from zraft.wire.requests import LAST_RESORT, Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
@@ -18,7 +19,7 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
 MEMBERS = {name: Endpoints("", "", "") for name in NODES}
 RESORT = LAST_RESORT.capitalize()
 UNHEARD = dict.fromkeys(("n1", "n3"), "does not answer the leader")
-FAILED = ScriptRun("failed", 4, 900, "exit code 32", "mount: no such device", 7_000)
+FAILED = ScriptRun("failed", 4, 900, "exit code 32", "mount: no such device", 7_000, readiness="failed")
 
 
 def status(name: str, leader: str | None = "n2", **more: Any) -> Status:
@@ -51,14 +52,14 @@ def test_voter_without_its_data_that_is_down_is_missing_once() -> None:
 
 
 def test_ok_says_what_the_leader_script_does() -> None:
-    done = status("n2", script=ScriptRun("done", 4, 10_000, "exit code 0"))
+    done = status("n2", has_script=True, script=ScriptRun("done", 4, 10_000, "exit code 0", readiness="ready"))
     assert verdict(n2=done)[2] == "The job is active on n2 (its leader hook succeeded 10 s ago)."
-    example = status("n2", script=ScriptRun("done", 4, 10_000, "exit code 0", is_bundled=True))
+    example = status("n2", script=ScriptRun("done", 4, 10_000, "exit code 0", is_bundled=True, readiness="ready"))
     assert verdict(n2=example)[2] == ""
-    runs = status("n2", script=ScriptRun("runs", 4, 10_000))
+    runs = status("n2", has_script=True, script=ScriptRun("runs", 4, 10_000, readiness="ready"))
     assert verdict(n2=runs)[2] == "The job has been running on n2 for 10 s."
     lease = LeaseView("n1", 3, 90, False, "the script of n1 (term 3) to end, 3.4 s at most")
-    waits = status("n2", office=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
+    waits = status("n2", has_script=True, office=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
     assert (
         verdict(n2=waits)[2]
         == "The job may be down. n2 starts it within 4 s, when it is certain to have stopped on n1."
@@ -136,22 +137,6 @@ def test_failing_script_is_not_blamed_on_dead_nodes() -> None:
     assert advice.endswith("tolerates 1 failure.  n1 is unreachable. Check its host.")
 
 
-def test_older_node_whose_script_cannot_run_must_be_restarted() -> None:
-    run = ScriptRun("failed", 3, 900, "cannot be run: /srv/lead: no such file")
-    leads = status("n2", script=ScriptRun("runs", 4, 900))
-    advice = "The job is starting on n2.  n3 is unfit: its leader hook cannot be run; repair it, then restart the node."
-    assert verdict(n2=leads, n3=status("n3", script=run))[::2] == (Level.DEGRADED, advice)
-
-
-def test_script_that_no_node_can_run_is_failing() -> None:
-    """Also if it has run since on a node that does not answer: the leader itself waits for a repair."""
-    runs = {name: ScriptRun("failed", term, 900, "exit code 127") for name, term in (("n2", 4), ("n3", 3))}
-    lease = LeaseView("n1", 5, 90, False, "a repair of its leader script")
-    said = verdict("n1", n2=status("n2", office=lease, script=runs["n2"]), n3=status("n3", script=runs["n3"]))
-    assert said[0] == Level.FAILING and said[1].startswith("The job fails on n2 and n3: exit code 127.")
-    assert said[2].startswith("It cannot be run on n2 and n3. Repair it, then restart the nodes.")
-
-
 def test_newer_run_on_a_silent_node_ends_the_failure() -> None:
     lease = LeaseView("n1", 5, 90, False, "the script of n1 (term 5) to end, 3.4 s at most")
     failed = msgspec.structs.replace(FAILED, retry_ms=None)
@@ -161,11 +146,11 @@ def test_newer_run_on_a_silent_node_ends_the_failure() -> None:
 
 
 def test_later_success_elsewhere_ends_the_failure() -> None:
-    done = ScriptRun("runs", 5, 100)
-    level, _, advice = verdict(n4=status("n4", script=FAILED), n2=status("n2", script=done))
+    done = ScriptRun("runs", 5, 100, readiness="starting")
+    level, _, advice = verdict(n4=status("n4", script=FAILED), n2=status("n2", has_script=True, script=done))
     assert level is Level.DEGRADED and "its backoff lasts" in advice
     soon = msgspec.structs.replace(FAILED, retry_ms=1_000)
-    level, _, advice = verdict(n4=status("n4", script=soon), n2=status("n2", script=done))
+    level, _, advice = verdict(n4=status("n4", script=soon), n2=status("n2", has_script=True, script=done))
     assert (level, advice) == (
         Level.OK,
         "The job is starting on n2.  The job failed earlier on n4. Run: zraft job history",
@@ -374,24 +359,11 @@ def test_conflict_is_the_advice() -> None:
     assert verdict("n1", "n2", "n4", n3=knows)[::2] == (Level.DEGRADED, knows.conflicts[0])
 
 
-@pytest.mark.parametrize(
-    ("ending", "is_broken", "advised"),
-    [
-        ("any words", True, True),
-        ("exit code 127", False, False),
-        ("exit code 127", None, True),
-        ("exit code 1", None, False),
-    ],
-)
-def test_broken_script_is_known_by_its_field_and_from_old_nodes_by_its_ending(ending, is_broken, advised) -> None:
-    run = ScriptRun("failed", 4, 900, ending, is_broken=is_broken)
-    assert ("Repair it" in verdict(n2=status("n2", script=run))[2]) == advised
-
-
 @pytest.mark.parametrize(("led_s", "run_term", "level"), [(2, 1, Level.OK), (4, 1, Level.DEGRADED), (4, 99, Level.OK)])
 def test_script_that_runs_nowhere_for_seconds_is_not_ok(led_s, run_term, level) -> None:
-    run = ScriptRun("ended" if run_term == 1 else "runs", run_term, 0)
-    found, _, advice = verdict(n2=status("n2", has_script=True, role_s=led_s, script=run))
+    run = ScriptRun("ended" if run_term == 1 else "runs", run_term, 0, readiness="" if run_term == 1 else "ready")
+    outage = Outage(lasted_ms=led_s * 1_000 if run_term == 1 else 0, allowed_ms=3_000)
+    found, _, advice = verdict(n2=status("n2", has_script=True, role_s=led_s, script=run, outage=outage))
     assert (found, "The job is not running" in advice) == (level, level is Level.DEGRADED)
 
 
@@ -479,7 +451,8 @@ def test_slow_nodes_are_named_and_keep_the_level() -> None:
 
 def test_script_without_a_deadline_is_not_said_to_run_nowhere() -> None:
     lease = LeaseView("n1", 3, 0, False, "proof", unbounded=True)
-    level, _, advice = verdict(n2=status("n2", has_script=True, office=lease))
+    outage = Outage(lasted_ms=60_000, allowed_ms=3_000)
+    level, _, advice = verdict(n2=status("n2", has_script=True, office=lease, outage=outage))
     assert (level, advice) == (Level.DEGRADED, "The job may still be running on n1. The leader waits for proof.")
 
 

@@ -11,7 +11,6 @@ import psutil
 import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.compatibility.released_versions import NEW
 from tests.keys.keyed_cluster import keyed_cluster
 from tests.support.awaiting import eventually
 from tests.support.ports import free_ports_in_a_row
@@ -53,7 +52,7 @@ def following(cluster, *words):
     path = cluster.place / "followed"
     with path.open("w") as file:
         command = [*cluster.command, *words, "--follow"]
-        process = subprocess.Popen(command, cwd=cluster.place, env=cluster.environment | NEW, stdout=file, stderr=file)
+        process = subprocess.Popen(command, cwd=cluster.place, env=cluster.environment, stdout=file, stderr=file)
     yield path.read_text
     process.send_signal(signal.SIGINT)
     assert process.wait(30) == 130 and "Traceback" not in path.read_text()

@@ -39,8 +39,7 @@ class Reader:
         self.add(node, "role", term, term=term, role="follower", prev_role="leader", reason="quorum_lost")
 
     def script(self, state, seq=1, **data):
-        if state != "output":
-            data["at_ms"] = 0
+        data.setdefault("at_ms", self.now_ms + 1)
         self.add("n1", "hook", event="leader", seq=seq, state=state, **data)
 
 

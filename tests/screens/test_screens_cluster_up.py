@@ -7,7 +7,7 @@ import pytest
 from zraft import config
 from zraft.client.transport.status import Elected
 from zraft.cluster.launch import next_steps, starting_line
-from zraft.hooks.running.echo import Form, Leads, Printed, encode, text_of
+from zraft.hooks.running.echo import Leads, Printed, encode, text_of
 from zraft.supervisor.output import BriefPrinter, Prefixer
 from zraft.supervisor.status import electing_line, ready_text
 from zraft.wire.event_types import HookEvent
@@ -42,7 +42,7 @@ def started(settings, screen):
 
 
 def tell(printer, node, news):
-    printer.line(node, encode(news, Form.TYPED).removesuffix("\n"))
+    printer.line(node, encode(news).removesuffix("\n"))
 
 
 def elect(printer, leader, term):

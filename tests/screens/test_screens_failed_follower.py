@@ -3,7 +3,6 @@
 import json
 
 import pytest
-from msgspec import convert, to_builtins
 from msgspec.structs import replace
 
 from tests.support.manual import ROOT
@@ -90,9 +89,3 @@ def test_json_keeps_its_warnings():
 
 def test_notices_do_not_have_the_line():
     assert LINE not in str(sight_of(cluster(failed("n2")), {}))
-
-
-def test_status_of_an_older_node_lacks_the_line():
-    sent = to_builtins(failed("n2"))
-    del sent["follower_output"]
-    assert "Last output" not in status_screen(cluster(convert(sent, Status)))

@@ -105,5 +105,6 @@ def test_host_name_is_not_put_into_the_last_output():
 
 
 def test_page_says_when_the_job_starts_on_the_next_leader():
-    _, text, _, _ = script_state(scene("cut").nodes)
+    statuses = {node.name: replace(node.status, has_script=True) for node in scene("cut").nodes}
+    _, text, _, _ = script_state(scene_of(statuses).nodes)
     assert text == "n4 starts it within 6 s, when it is certain to have stopped on n1."
