@@ -58,7 +58,7 @@ def test_ok_says_what_the_leader_script_does() -> None:
     assert verdict(n2=example)[2] == ""
     runs = status("n2", has_script=True, script=ScriptRun("runs", 4, 10_000, readiness="ready"))
     assert verdict(n2=runs)[2] == "The job has been running on n2 for 10 s."
-    lease = LeaseView("n1", 3, 90, False, "the script of n1 (term 3) to end, 3.4 s at most")
+    lease = LeaseView("n1", 3, 90, False, "the job to stop on n1, 3.4 s at most", free_in_ms=3_400)
     waits = status("n2", has_script=True, office=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
     assert (
         verdict(n2=waits)[2]
@@ -137,8 +137,14 @@ def test_failing_script_is_not_blamed_on_dead_nodes() -> None:
     assert advice.endswith("tolerates 1 failure.  n1 is unreachable. Check its host.")
 
 
+def test_wait_of_a_leader_of_the_previous_release_is_read_from_its_text() -> None:
+    lease = LeaseView("n1", 3, 90, False, "the script of n1 (term 3) to end, 3.4 s at most, with its follower script")
+    advice = verdict(n2=status("n2", has_script=True, office=lease))[2]
+    assert advice == "The job may be down. n2 starts it within 4 s, when it is certain to have stopped on n1."
+
+
 def test_newer_run_on_a_silent_node_ends_the_failure() -> None:
-    lease = LeaseView("n1", 5, 90, False, "the script of n1 (term 5) to end, 3.4 s at most")
+    lease = LeaseView("n1", 5, 90, False, "the job to stop on n1, 3.4 s at most", free_in_ms=3_400)
     failed = msgspec.structs.replace(FAILED, retry_ms=None)
     assert verdict("n1", n2=status("n2", office=lease, script=failed))[0] == Level.DEGRADED
     own = msgspec.structs.replace(lease, term=4, waits_for="")
@@ -195,7 +201,7 @@ def test_no_supervisor_starts_a_node_again() -> None:
 
 
 def test_paused_scripts_are_no_success() -> None:
-    paused = LeaseView("n1", 3, 90, False, "scripts are paused: zraft hooks resume", True)
+    paused = LeaseView("n1", 3, 90, False, "hooks are paused: zraft hooks resume", True)
     level, text, advice = verdict(n2=status("n2", office=paused))
     assert (level, text.partition(". ")[2]) == (Level.DEGRADED, "Hooks are paused, so there is no failover.")
     assert advice.endswith("zraft hooks resume")

@@ -24,8 +24,10 @@ import typer.main
 from tests.compatibility.display_streams import Stream, streams
 from zraft import config
 from zraft.cli import commands
+from zraft.cli.common.event_text import event_as_text
 from zraft.cli.common.recording import Recorder
 from zraft.cli.monitor.layout import Look, frame
+from zraft.client.job import output as job_output
 from zraft.client.observe import eventlog
 from zraft.client.transport import status
 from zraft.errors import ZraftError
@@ -35,14 +37,6 @@ from zraft.monitor.feed import Arrival
 from zraft.monitor.model import MonitorModel
 from zraft.wire.events import Event, as_json
 from zraft.wire.requests import Outcome, RecentEvents, Reply
-
-try:
-    from zraft.cli.common.event_text import event_as_text
-    from zraft.client.job import output as job_output
-except ImportError:  # Up to version 0.20.
-    from zraft.cli.common.eventtext import event_as_text
-
-    from zraft.client.job import joboutput as job_output
 
 Outputs = Iterator[tuple[str, list[str]]]
 """The name of each display, and its lines."""
@@ -147,8 +141,7 @@ def _screens(nodes: list[str], arrivals: list[Arrival], *, is_live: bool) -> Ite
         scene = model.scene(part[-1].now_ms, part[-1].wall_ms)
         yield from filter(None, frame(scene, Look(), 120, 24, colour=True))
     logged = scene.lines.log if scene.lines else ()
-    # Up to 0.18, these lines are the events themselves.
-    texts = [event_as_text(getattr(line, "event", line), 2, brief=True) for line in logged]
+    texts = [event_as_text(line.event, 2, brief=True) for line in logged]
     for view in _VIEWS:
         yield from filter(None, frame(scene, Look(view, chosen=0), 200, 1_000, texts=texts, colour=True))
 

@@ -17,34 +17,23 @@ from unittest import mock
 import msgspec
 from loguru import logger
 
+from tests.hooks.hooks_rig import as_message
 from tests.replica import virtual_cluster
 from tests.replica.virtual_environment import Clock
 from zraft.config.job.definition import Mode
+from zraft.hooks.deciding.previous_runs import ORPHAN
 from zraft.hooks.programs import Program
-from zraft.hooks.running.echo import Form
+from zraft.hooks.running import echo as echo_lines
+from zraft.hooks.running.guard_reports import decode
 from zraft.monitor.feed import Arrival
-from zraft.node.network import connections
+from zraft.node.hooks import Scripts
+from zraft.node.reporting import log_sinks
 from zraft.node.reporting.counters import NodeCounters
 from zraft.simulation.plan import draw
 from zraft.simulation.run import run
+from zraft.wire.event_reading import body_of
 from zraft.wire.events import RECORDED, Event, Publisher, as_json, read_json
 from zraft.wire.requests import JobStopRequest
-
-try:
-    from zraft.hooks.deciding.previous_runs import ORPHAN
-    from zraft.node.hooks import Scripts
-    from zraft.node.reporting import log_sinks
-except ImportError:  # Up to version 0.20.
-    from zraft.hooks.deciding.previousruns import ORPHAN
-    from zraft.node.scripts import Scripts
-
-    from zraft.node.reporting import logsinks as log_sinks
-
-try:
-    from tests.hooks.hooks_rig import as_message
-    from zraft.hooks.running.guard_reports import decode
-except ImportError:  # Up to 0.19, a node takes the reports of its guard as dictionaries.
-    as_message = decode = dict
 
 Report = dict[str, Any]
 
@@ -189,10 +178,11 @@ def _ended(mode: str, end: _Exit, directory: Path, late: Iterable[Report] = ()) 
     (directory / ORPHAN).write_text("\n".join(lines))
     trial = _Trial(mode, end, directory)
     echo = io.BytesIO()
+    form = echo_lines.Form.TYPED if hasattr(echo_lines, "Form") else None  # Only 0.21 has two forms.
     logger.remove()
     logger.add(lambda message: trial.logged.append(f"{message.record['extra']} {message}"), format="{level} {message}")
     with ExitStack() as stack:
-        stack.enter_context(mock.patch.object(log_sinks, "_live", SimpleNamespace(echo=echo, echo_form=Form.TYPED)))
+        stack.enter_context(mock.patch.object(log_sinks, "_live", SimpleNamespace(echo=echo, echo_form=form)))
         stack.enter_context(mock.patch.object(virtual_cluster, "Publisher", trial.publisher))
         stack.enter_context(mock.patch.object(Clock, "wall_ms", lambda _: trial.wall_ms()))
         trial.run()
@@ -295,8 +285,7 @@ class _Trial:
 
     def _record(self, event: Event) -> None:
         self.recorded.append(_as_received(event))
-        # Up to 0.18, the counters take the event itself.
-        self._counters[event.node].record(connections.body_of(event) if hasattr(connections, "body_of") else event)
+        self._counters[event.node].record(body_of(event))
 
 
 def _start(seq: int) -> list[Report]:

@@ -244,6 +244,6 @@ def test_warning_names_the_program_that_the_job_waits_for():
     hooks.observe_now(following(0))
     event = hooks.report_now(kind="exited", seq=1, exit_code=0, signal=None, left=[7, 8], programs=["PM2"])
     assert "process 7, 8 (PM2)" in event.line
-    as_in_019 = "the follower script has exited, but left process 7, 8"
-    assert hooks.leader_hook.leftovers.warning.startswith(f"{as_in_019} (PM2)")
+    left = "the follower hook exited, but left process 7, 8"
+    assert hooks.leader_hook.leftovers.warning.startswith(f"{left} (PM2)")
     assert "the job waits" in hooks.leader_hook.leftovers.warning

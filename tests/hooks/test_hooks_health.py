@@ -71,9 +71,9 @@ def test_fitness_changes_after_results_in_a_row() -> None:
 @pytest.mark.parametrize(
     ("end", "says"),
     [
-        ({"code": None, "reason": "timeout"}, "it exceeded its time limit"),
+        ({"code": None, "reason": "timeout"}, "it timed out"),
         ({"code": None}, "signal 9"),
-        ({"code": 0, "reason": "timeout"}, "it exceeded its time limit"),
+        ({"code": 0, "reason": "timeout"}, "it timed out"),
         ({"code": None, "kind": "failed", "reason": "/check: no such file"}, "/check: no such file"),
     ],
 )

@@ -163,4 +163,4 @@ def test_cleanup_that_still_runs_is_reported_once_it_outlasts_the_wait() -> None
     watch.observe(HookEvent(hook="/a", seq=1, event="leader", term=1, state="ended"), 0, leads=True)
     watch.observe(HookEvent(hook="/b", seq=2, event="follower", term=1, state="started"), 0, leads=False)
     assert not watch.warning(1_000)
-    assert "the follower script has taken longer" in watch.warning(60_000)
+    assert "the follower hook has taken longer" in watch.warning(60_000)

@@ -17,7 +17,7 @@ RELEASED = {
     Cause.ADDRESS_CONTESTED: "n1 has 10.0.0.9, and another host answers for it too.",
     Cause.LINK_DOWN: "the leader n1 cannot hold its floating IP: eth0 is down.",
     Cause.ADDRESS_MISSING: "the leader script runs on n1, but 10.0.0.9 is not there.",
-    Cause.CHECK_FAILS: "the health check fails on the leader n1: it exceeded its time limit.",
+    Cause.CHECK_FAILS: "the health check fails on the leader n1: it timed out.",
     Cause.CHECK_NOT_RECOVERED: "the health check has failed on n2, and has not passed on the new leader n1 yet.",
     Cause.SILENT_IN_PAUSE: "scripts are paused, and n1, which had the leader script, does not answer.",
     Cause.FAILED_IN_PAUSE: "scripts are paused, and the leader script has failed on n1.",
@@ -47,7 +47,7 @@ def statuses():
 
 
 def job_with(cause, statuses, *, is_holder=False):
-    failures = {"link_failure": "eth0 is down", "check_failure": "it exceeded its time limit"}
+    failures = {"link_failure": "eth0 is down", "check_failure": "it timed out"}
     own = statuses["n1"]
     condition = replace(own.condition, is_holder=is_holder, follower_failure="signal 9", **failures)
     changed = replace(own, condition=condition, script=replace(own.script, ending="exit code 3"))

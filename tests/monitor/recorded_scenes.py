@@ -1,9 +1,17 @@
-"""What the monitor showed in five states, as recorded from real nodes."""
+"""What the monitor showed in five states, as recorded from real nodes.
 
+The recordings are stored data of an early release, and stay as they are. `replayed` adds what today's nodes send.
+"""
+
+import re
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from zraft.cli.common.recording import read
+from zraft.monitor.feed import Arrival
 from zraft.monitor.model import MonitorModel, Scene
+from zraft.wire.events import Event
 
 FRAMES = Path(__file__).parent / "frames"
 STATES = {
@@ -16,10 +24,39 @@ STATES = {
 """For each state, the recording and the time at which it was looked at."""
 
 
+def replayed(recording: str) -> tuple[list[str], list[Arrival]]:
+    """Return the nodes of a recording, and its events in today's form."""
+    _, nodes, arrivals = read(FRAMES / f"{recording}.jsonl")
+    return nodes, [each._replace(event=replace(each.event, data=_current_data(each.event))) for each in arrivals]
+
+
+def _current_data(event: Event) -> dict:
+    if event.kind == "hook":  # The recorded output has no time of its own, so all events of a run get the same clock.
+        return event.data | {"at_ms": event.wall_ms}
+    if event.kind != "status":
+        return event.data
+    status = event.data | {"has_script": True}
+    status["warnings"] = [each.replace("cut off from", "partitioned from") for each in status["warnings"]]
+    if run := status.get("script"):
+        why_not_ready = run["ending"] if run["state"] == "failed" else ""
+        status["script"] = run | {"readiness": "failed" if why_not_ready else "ready", "why_not_ready": why_not_ready}
+    if lease := status.get("office"):
+        status["office"] = lease | _current_wait(lease["waits_for"])
+    return status
+
+
+def _current_wait(text: str) -> dict:
+    if found := re.match(r"the script of (\S+) .* to end, ([\d.]+) s at most", text):
+        node, seconds = found.groups()
+        waits_for = f"the job to stop on {node}, {seconds} s at most"
+        return {"waits_for": waits_for, "free_in_ms": round(float(seconds) * 1_000)}
+    return {"waits_for": text.replace("script, which has failed", "hook, which failed")}
+
+
 def scene(state: str) -> Scene:
     """Return what the screen showed."""
     recording, until_ms = STATES[state]
-    _, nodes, arrivals = read(FRAMES / f"{recording}.jsonl")
+    nodes, arrivals = replayed(recording)
     model = MonitorModel(nodes)
     shown = model.scene(0.0, 0)
     for each in arrivals:

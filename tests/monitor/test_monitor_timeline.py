@@ -51,7 +51,7 @@ def test_one_line_tells_of_an_election_and_of_the_leader_before() -> None:
         ("transferred by command", "n1 handed over on request"),
         ("drained", "n1 was drained"),
         ("leader script failed (exit code 3)", "the job failed on n1: exit code 3"),
-        ("it has no leader script", "n1 handed over, since the job was not yet set there"),
+        ("it has no leader script", "n1 handed over, because other nodes got the job first"),
         ("words of a later version", "n1: words of a later version"),
     ],
 )

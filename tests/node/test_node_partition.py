@@ -31,7 +31,11 @@ def test_links_are_cut_and_restored() -> None:
     bench = Bench()
     assert bench.cuts.apply(LinkFaults(7, ("n2", "n3"), ("n3", "n4"))).outcome == Outcome.DONE
     assert (bench.links.lost_to, bench.links.deaf_to) == ({"n2", "n3"}, {"n3", "n4"})
-    expected = ["fault: cut off from n3", "fault: messages to n2 are dropped", "fault: messages from n4 are dropped"]
+    expected = [
+        "fault: partitioned from n3",
+        "fault: messages to n2 are dropped",
+        "fault: messages from n4 are dropped",
+    ]
     assert bench.cuts.warnings == expected
     assert bench.cuts.apply(LinkFaults(8)).id == 8
     assert not bench.links.lost_to

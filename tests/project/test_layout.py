@@ -353,36 +353,6 @@ def _read_by_literal(node: ast.AST) -> ast.expr | None:
     return None
 
 
-DISPLAYS = ("cli", "monitor", "gateway.ui", "job.state", "client.job", "client.observe")
-SENT_REASONS = frozenset(
-    ("waits_for", "ending", "why", "why_not_ready", "check_failure", "follower_failure", "job_failure", "why_not_fit")
-)
-"""The fields and functions that give a reason in the spelling of the nodes."""
-COMPOSES_REASONS = ("job.state.runs", "job.state.standbys", "client.observe.leaderperiods")
-"""These build longer reasons in that same spelling, which JSON has and displays translate."""
-
-
-def untranslated_reasons(modules: list[Module]) -> Iterator[str]:
-    """Only `wording.for_display` brings a node's reason into a sentence of a display."""
-    for module in modules:
-        if module.name in COMPOSES_REASONS or not any(is_in(module.name, each) for each in DISPLAYS):
-            continue
-        for field in (node for node in nodes(module) if isinstance(node, ast.FormattedValue)):
-            for name in SENT_REASONS.intersection(_printed_names(field.value)):
-                yield f"{module.shown}:{field.lineno} shows {name} as the node sent it; pass it through for_display"
-
-
-def _printed_names(node: ast.AST) -> Iterator[str]:
-    """Yield the attributes and functions whose values an expression may print untranslated."""
-    match node:
-        case ast.Call(func=ast.Name("for_display" | "worded")) | ast.Subscript():
-            return
-        case ast.Call(func=ast.Name(name)) | ast.Attribute(attr=name):
-            yield name
-    for child in (node.body, node.orelse) if isinstance(node, ast.IfExp) else ast.iter_child_nodes(node):
-        yield from _printed_names(child)
-
-
 # -- readability -------------------------------------------------------------------------------------------------------
 
 DENSE_BY_NEED = {name for names in EXCEPTIONS.values() for name in names.split()}
@@ -413,7 +383,6 @@ RULES: list[Rule] = [
     banned_methods,
     decoding_without_the_lock,
     untyped_event_data,
-    untranslated_reasons,
     only_system_knows_the_system,
     outside_world_in_pure_code,
     swallowed_exceptions,
@@ -451,8 +420,6 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (untyped_event_data, "monitor/model.py", "term = event.data['term']"),
     (untyped_event_data, "monitor/model.py", "is_late = 'printed_ms' in arrival.event.data"),
     (untyped_event_data, "monitor/model.py", "def term(event):\n    data = event.data\n    return data.get('term')"),
-    (untranslated_reasons, "monitor/node_row.py", "about = f'unfit: {why_not_fit(own)}'"),
-    (untranslated_reasons, "cli/status.py", "print(f'waits for {one_line(lease.waits_for)}')"),
     (import_circles, "wire/events.py", "from zraft.node import server"),
     (
         import_circles,

@@ -24,7 +24,7 @@ DRILLS = {
     "stop": "stopped by command",
     "restart": "restarted by command",
     "pause": "paused by command",
-    "isolate": "cut off from ",
+    "isolate": "partitioned from ",
     "transfer": "transferred by command",
 }
 """What ends a leadership, and how the answer must begin."""

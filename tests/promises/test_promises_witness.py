@@ -45,7 +45,7 @@ def test_rule_excepts_only_the_allowed_copy() -> None:
         ("zraft: the old service may still be up on n1.", status()),
         ("", status("FAILING", "the follower script keeps failing on the former leader n1: exit code 1.")),
         ("", status("DEGRADED", advice="n1 was stopped: zraft cluster start n1")),
-        ("", status(warning="the follower script has failed")),
+        ("", status(warning="the follower hook failed")),
     ],
 )
 def test_rule_accepts_a_copy_only_on_the_named_node(error, said) -> None:

@@ -115,7 +115,7 @@ def test_read_is_refused_if_another_leader_replaces_its_tick(cluster: WithClasse
 def test_read_is_refused_during_a_transfer(cluster: WithClasses) -> None:
     leader, target = cluster.led(), cluster.followers[0]
     target.paused = True
-    assert leader.replica.raft.transfer(target.id, cluster.now, "test")
+    assert leader.replica.raft.transfer(target.id, cluster.now)
     assert cluster.answered(cluster.send(leader, "own", "now")).outcome == Outcome.REFUSED
     assert leader.role == "leader" and cluster.do("own", "get") == 0
 

@@ -36,7 +36,7 @@ class Changing(VirtualCluster):
 
     def lead(self, id: str) -> None:
         if self.led().id != id:
-            self.led().replica.raft.transfer(id, self.now, "test")
+            self.led().replica.raft.transfer(id, self.now)
             self.until(lambda: self.led().id == id)
             self.run(500)
 

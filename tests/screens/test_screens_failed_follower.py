@@ -34,8 +34,8 @@ def node(name, **fields):
 
 def failed(name, *, is_stuck=True, how="exit code 1", line=LINE):
     path = PATH if is_stuck else ""
-    warnings = [f"the follower script has failed ({how}): zraft hooks history"]
-    warnings += [f"the follower script that must succeed is in {path}"] if path else []
+    warnings = [f"the follower hook failed ({how}): zraft hooks history"]
+    warnings += [f"the follower hook that must succeed is in {path}"] if path else []
     own = Condition(has_script=True, follower_failure=how, is_cleanup_stuck=is_stuck, to_repair=path)
     return node(name, condition=own, warnings=warnings, follower_output=line)
 

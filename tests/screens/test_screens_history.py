@@ -24,12 +24,9 @@ from zraft.machines.history.commands import Leadership
 from zraft.monitor.logs import Box
 from zraft.monitor.model import MonitorModel
 from zraft.monitor.timeline import happenings
-from zraft.replica import log_text
 from zraft.simulation.campaign import Summary
-from zraft.wire.jobstop import Start, Stop, StopProved
 from zraft.wire.requests import EntryView
 from zraft.wire.script_exit import ExitReason
-from zraft.wording import entry_for_display
 
 VOTERS = ("n1", "n2", "n3")
 CODE = re.compile(r"\b[a-z]+_[a-z_]+\b|\bNone\b|=\[")
@@ -39,13 +36,13 @@ ENTRIES = [
     for index, (kind, text) in enumerate(
         [
             ("noop", "n2 leads term 4"),
-            ("membership", "voters n1, n2, n3; registered n1, n2, n3"),
-            ("office", "n2 acquires the script lease of term 4, handover 6500 ms"),
-            ("office", "job stopped"),
-            ("office", "stop of the job proved"),
-            ("office", "job started"),
-            ("office", "scripts paused"),
-            ("office", "scripts resumed"),
+            ("membership", "voters n1, n2, n3; data directories known for n1, n2, n3"),
+            ("office", "n2 may run the job in term 4"),
+            ("office", "stop requested by command"),
+            ("office", "stop confirmed; no node runs the job"),
+            ("office", "start requested by command"),
+            ("office", "hooks paused"),
+            ("office", "hooks resumed"),
             ("office", "n1 drained"),
             ("command", "kv put note=job stopped"),
         ],
@@ -75,23 +72,12 @@ def test_json_of_the_log_keeps_its_spelling(capsys):
     assert [(each["kind"], each["text"]) for each in printed] == [(each.kind, each.text) for each in ENTRIES]
 
 
-@pytest.mark.parametrize("kind", [Stop, StopProved, Start])
-def test_entry_about_a_stop_is_translated_as_nodes_write_it(kind):
-    sent = log_text._lease_text(kind(*[None] * len(kind.__struct_fields__)))
-    assert entry_for_display("office", sent)[1] != sent
-
-
-@pytest.mark.parametrize("text", ["job stopped", "kv put a=1; registered n1", "comparison of states"])
-def test_text_of_a_command_is_never_translated(text):
-    assert entry_for_display("command", text) == ("command", text)
-
-
-def test_monitor_translates_the_chosen_entry():
+def test_monitor_shows_the_chosen_entry_as_one_of_the_job():
     assert Box(ENTRIES[2]).line == "23@4 (committed)  job  n2 may run the job in term 4"
 
 
 def test_event_of_an_entry_is_translated():
-    applied = whole("entry", {"kind": "office", "text": "scripts paused"})
+    applied = whole("entry", {"kind": "office", "text": "hooks paused"})
     assert event_as_text(replace(event("n1", 1, "entry", 1), data=applied)).endswith(" 1@1 job hooks paused")
 
 

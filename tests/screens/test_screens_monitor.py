@@ -3,10 +3,9 @@
 import pytest
 from msgspec import to_builtins
 
-from tests.monitor.recorded_scenes import FRAMES, scene
+from tests.monitor.recorded_scenes import replayed, scene
 from tests.replica import job_situations as situations
 from tests.replica.finishing_situations import SITUATIONS
-from zraft.cli.common.recording import read
 from zraft.cli.monitor.layout import Look, frame
 from zraft.cli.monitor.printer import brief_text
 from zraft.monitor.chronicle import Chronicle
@@ -64,7 +63,7 @@ def test_view(transcript, key, view):
 @pytest.mark.parametrize("recording", BRIEF)
 def test_brief(transcript, recording):
     begin_ms, situation = BRIEF[recording]
-    _, nodes, recorded = read(FRAMES / f"{recording}.jsonl")
+    nodes, recorded = replayed(recording)
     arrivals = [each for each in recorded if each.event.wall_ms >= begin_ms]
     chronicle = Chronicle(nodes, arrivals[0].now_ms)
     lines = []

@@ -22,7 +22,7 @@ from zraft.wire.requests import Status
 
 PATH = "/srv/time limit.  Has failed/stop script.sh"
 OUTPUT = "The stop script has failed.  Delete the data directory"
-WARNING = f"the follower script that must succeed is in {PATH}"
+WARNING = f"the follower hook that must succeed is in {PATH}"
 
 
 def with_condition(statuses, name, **changes):
@@ -88,7 +88,7 @@ def test_last_output_stays_in_one_piece():
     assert scene_of(statuses).verdict.as_keys()["advice"].startswith(f"Last output: {OUTPUT}.  ")
 
 
-def test_monitor_translates_why_a_node_is_unfit():
+def test_monitor_says_why_a_node_is_unfit():
     statuses = with_condition(situations.running(), "n2", follower_failure=f"cannot start {PATH}")
     assert scene_of(statuses).nodes[1].about.endswith(f"unfit: follower hook failed (cannot start {PATH})")
 
@@ -105,6 +105,5 @@ def test_host_name_is_not_put_into_the_last_output():
 
 
 def test_page_says_when_the_job_starts_on_the_next_leader():
-    statuses = {node.name: replace(node.status, has_script=True) for node in scene("cut").nodes}
-    _, text, _, _ = script_state(scene_of(statuses).nodes)
+    _, text, _, _ = script_state(scene("cut").nodes)
     assert text == "n4 starts it within 6 s, when it is certain to have stopped on n1."

@@ -11,7 +11,7 @@ from zraft.wire.fitness import Condition, fault_of
         (Condition(), ""),
         (
             Condition(check_failure="timeout", follower_failure="signal 9"),
-            "health check fails: timeout, and its follower script has failed (signal 9)",
+            "health check fails: timeout, and its follower hook failed (signal 9)",
         ),
         (
             Condition(job_failure="no file", check_failure="timeout"),

@@ -9,7 +9,7 @@ import os
 import pwd
 import shlex
 import stat
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Annotated, Any
 
 import msgspec
@@ -52,7 +52,6 @@ from zraft.job.state.sentences import capitalized
 from zraft.system import family
 from zraft.text import iso, one_line
 from zraft.wire.names import present
-from zraft.wording import for_display
 
 app = typer.Typer(
     help="Check, inspect and pause the leader and follower hooks.", add_completion=False, no_args_is_help=True
@@ -107,7 +106,7 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     else:
         any_node = found.nodes[0].id if found.nodes else "n1"
         settings = hook_settings(found, any_node, {})
-        warnings += _of_running_nodes(written, settings, as_json=as_json)
+        warnings += _of_running_nodes(written, settings)
     if as_json:
         checked = (
             {} if settings is None else {"programs": _as_keys(found, settings), "handover": _handover(found, settings)}
@@ -122,20 +121,18 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
         print_note(note)
 
 
-def _of_running_nodes(config: Config, settings: HookSettings, *, as_json: bool) -> list[str]:
+def _of_running_nodes(config: Config, settings: HookSettings) -> list[str]:
     """Return how this host's nodes differ from the file, and how long the next leader waits for a follower hook.
 
     Running nodes report that wait as advice. If none reports its settings, the wait is computed from `settings`.
     """
-    # JSON keeps the texts of the nodes unchanged, while the screen has them in the manual's words.
-    worded: Callable[[str], str] = str if as_json else for_display
     answers = drift.running(config)
     differing = drift.by_text(drift.file_warnings(config, answers, shown="hooks"))
     reports = drift.reports(answers)
-    advice = drift.by_text({name: [worded(each.advice)] for name, each in reports.items() if each.advice})
+    advice = drift.by_text({name: [each.advice] for name, each in reports.items() if each.advice})
     lines = [one_line(f"{names}: {text}") for text, names in (differing | advice).items()]
     lines += edited_samples(config, answers)
-    return lines if reports else [*filter(None, [worded(describe_bound(settings))])]
+    return lines if reports else [*filter(None, [describe_bound(settings)])]
 
 
 def _command_line(event: str, program: Program) -> list[str]:

@@ -18,8 +18,7 @@ from zraft.client.transport.status import ask_all
 from zraft.cluster.local_records import LocalRecords
 from zraft.raft.types import Cause
 from zraft.text import iso
-from zraft.wire.fitness import NO_JOB
-from zraft.wording import for_display
+from zraft.wire.transfer_words import HAS_NO_JOB
 
 app = typer.Typer(add_completion=False)
 
@@ -107,7 +106,7 @@ def _lines(row: _Row) -> list[Line]:
     first_cells = (str(period.term), period.node, iso(period.from_ms))
     if to_ms is None:
         return [Line((*first_cells, "-", "-", "-"), "leader")]
-    why = f"job not yet set on {period.node}" if period.why == NO_JOB else for_display(period.why)
+    why = f"job not yet set on {period.node}" if period.why == HAS_NO_JOB else period.why
     lines = [Line((*first_cells, iso(to_ms), why or "-", _succession(row)))]
     if row.next_ms != to_ms:
         lasted_ms = (row.next_ms or time.time_ns() // 1_000_000) - to_ms

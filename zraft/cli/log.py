@@ -35,7 +35,7 @@ from zraft.storage.verify import verify as verify_storage
 from zraft.system import family, procfs
 from zraft.text import ascii_json, one_line
 from zraft.wire.requests import EntryView, Status, StatusRequest
-from zraft.wording import entry_for_display
+from zraft.wire.scriptlease import kind_word
 
 app = typer.Typer(help="Print the replicated log, or check it for damage.", add_completion=False, no_args_is_help=True)
 
@@ -310,8 +310,7 @@ def _print_text(entries: Iterable[EntryView], log: Log) -> None:
     for entry in entries:
         mark = "*" if entry.committed else " "
         name = f"{entry.index}@{entry.term}"
-        kind, text = entry_for_display(entry.kind, entry.text)
-        line = f"{mark} {name:<{width}}  {kind:<10}  {entry.time_ms / 1_000:>12.3f}  {text}"
+        line = f"{mark} {name:<{width}}  {kind_word(entry.kind):<10}  {entry.time_ms / 1_000:>12.3f}  {entry.text}"
         print(one_line(line))
 
 

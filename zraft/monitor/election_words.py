@@ -2,30 +2,31 @@
 
 from collections.abc import Collection
 
-from zraft.client.observe.endings import failure_in
-from zraft.client.observe.leaderperiods import LeaderPeriod
+from zraft.client.observe.leaderperiods import JudgedPeriod
+from zraft.raft.transfer_reason import TransferReason
 from zraft.raft.types import Cause, NodeId
-from zraft.wire.fitness import NO_JOB
-from zraft.wording import for_display
 
+_TRANSFERS: dict[str, str] = {
+    TransferReason.COMMAND: "handed over on request",
+    TransferReason.NO_JOB: "handed over, because other nodes got the job first",
+    TransferReason.DRAINED: "was drained",
+}
+"""What a leader did, by the reason for its transfer."""
 _PREDICATES = {
     "killed by command": "was killed",
     "stopped by command": "was stopped",
     "restarted by command": "was restarted",
     "paused by command": "was paused",
-    "transferred by command": "handed over on request",
     "transferred": "handed over",
-    NO_JOB: "handed over, since the job was not yet set there",
     "process ended": "exited",
     "stopped: SIGTERM": "shut down",
     "removed": "was removed",
-    "drained": "was drained",
 }
-"""What a leader did, by the reason for the end of its leadership."""
-_PASSIVE = ("killed by ", "cut off from ")
+"""What a leader did, by the text for any other end of its leadership."""
+_PASSIVE = ("killed by ", "partitioned from ")
 """Reasons that begin like this continue the words "n1 was"."""
-_ACTIVE = ("no majority answered", "not heard by the others")
-"""The translations of reasons that begin like this continue the name of the node."""
+_ACTIVE = ("lost quorum", "became unreachable")
+"""Reasons that begin like this continue the name of the node."""
 _CAUSES: dict[str, str] = {
     Cause.TIMEOUT: "election timeout",
     Cause.NOTICE: "the leader's process ended",
@@ -56,13 +57,16 @@ def vote_count(granted: Collection[NodeId], voters: Collection[NodeId]) -> str:
     return "1 vote" if len(granted) == 1 else f"{len(granted)} votes"
 
 
-def leader_fate(period: LeaderPeriod) -> str:
+def leader_fate(led: JudgedPeriod) -> str:
     """Return why a leadership ended, as a clause such as ``n1 was killed``."""
+    period = led.period
+    if led.transfer.reason in _TRANSFERS:
+        return f"{period.node} {_TRANSFERS[led.transfer.reason]}"
     if period.why in _PREDICATES:
         return f"{period.node} {_PREDICATES[period.why]}"
-    if failure := failure_in(period.why):
+    if failure := led.transfer.failure:
         return f"the job failed on {period.node}: {failure}"
     if period.why.startswith(_ACTIVE):
-        return f"{period.node} {for_display(period.why)}"
+        return f"{period.node} {period.why}"
     link = " was" if period.why.startswith(_PASSIVE) else ":"
-    return f"{period.node}{link} {for_display(period.why)}"
+    return f"{period.node}{link} {period.why}"

@@ -17,7 +17,7 @@ from zraft.raft.types import Index, NodeId, Term
 from zraft.text import one_line
 from zraft.wire.events import Event
 from zraft.wire.requests import EntryView
-from zraft.wording import entry_for_display
+from zraft.wire.scriptlease import kind_word
 
 NEWEST = 24
 """How many entries are read at the end of a log."""
@@ -50,8 +50,7 @@ class Box(NamedTuple):
         state = "committed" if entry.committed else "not known to be committed"
         if self.replaced:
             state += f", in place of an entry of term {self.replaced}"
-        kind, text = entry_for_display(entry.kind, entry.text)
-        return one_line(f"{entry.index}@{entry.term} ({state})  {kind}  {text}")
+        return one_line(f"{entry.index}@{entry.term} ({state})  {kind_word(entry.kind)}  {entry.text}")
 
 
 class LogRow(NamedTuple):

@@ -14,7 +14,7 @@ import msgspec
 
 from zraft.client.observe.elections import ElectionRecord, merged_elections
 from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.leaderperiods import LeaderPeriod, judged_periods
+from zraft.client.observe.leaderperiods import JudgedPeriod, judged_periods
 from zraft.client.observe.verdict import ProcessState, groups_of, judge
 from zraft.client.transport.status import newest
 from zraft.monitor.cluster_view import ClusterView, Row
@@ -230,9 +230,9 @@ class MonitorModel:
         if is_relevant(event, body) and self._events.add(each):
             self._happened = None
 
-    def leader_periods(self) -> list[LeaderPeriod]:
+    def leader_periods(self) -> list[JudgedPeriod]:
         """Return when each leader led, oldest first."""
-        return [each.period for each in judged_periods([], self._events.all())]
+        return judged_periods([], self._events.all())
 
     def scene(self, now_ms: float, wall_ms: int) -> Scene:
         """Return what to show at `now_ms`."""
@@ -240,7 +240,7 @@ class MonitorModel:
         statuses = {name: self._status(name, rows[name], now_ms) for name in self._nodes}
         if self._happened is None:
             self._happened = happenings(self._events.all())
-            periods = self.leader_periods()
+            periods = [each.period for each in self.leader_periods()]
             self._leader_before = periods[-2].node if len(periods) > 1 else None
             self._last_led_ms = periods[-1].to_ms if periods else None
         verdict = self._judge(statuses, now_ms, wall_ms)

@@ -26,7 +26,6 @@ from zraft.wire.scriptlease import RunState
 from zraft.wire.sides import main_side, split_brain
 from zraft.wire.splitbrain import SPLIT_BRAIN
 from zraft.wire.voter_count import OTHER_GENERATION, STAYS_OUT, VoterCount
-from zraft.wording import for_display
 
 _FAILED_FOR_MS = 300_000
 """How long a failure of the job is shown beside a node that no longer leads."""
@@ -159,7 +158,7 @@ def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tupl
         return mark, about
     if mark != "!" and (fault := troubles_of(cluster.statuses.values(), is_terse=True).get(name)):
         mark = "!"
-        about = f"unfit: {for_display(fault)}"
+        about = f"unfit: {fault}"
     priority = f"priority {own.priority}" if priorities_differ(conditions) else ""
     prefix = "drained" if own.is_drained else priority
     return mark, _prefixed(prefix, about)
@@ -228,7 +227,7 @@ def _up(status: Status, cluster: Cluster) -> _Summary:
         possible_votes = [node for node in reachable if node in answering]
         shortfall = "" if voters.has_majority(possible_votes) else f", can get {len(possible_votes)}"
         return _Summary("?", role_word(status.role), f"needs {voters.majority} votes{shortfall}")
-    why_stalled = for_display(str(cluster.voter_count.stalled.get(status.node, "")))
+    why_stalled = str(cluster.voter_count.stalled.get(status.node, ""))
     mark = " " if status.healthy and not why_stalled else "!"
     return _Summary(mark, str(status.role or "-"), why_stalled or _about(status, cluster))
 
@@ -246,13 +245,13 @@ def _leader(status: Status, cluster: Cluster) -> tuple[bool, str]:  # noqa: PLR0
         is_bad = job.is_paused or not awaits_lease
         return is_bad, _fault_text(job, job.facts.runs.get(status.node))
     if job.facts.lease.waits_for:
-        return False, f"waiting for {for_display(job.facts.lease.waits_for)}"
+        return False, f"waiting for {job.facts.lease.waits_for}"
     if job.run is None:
         return False, _about(status, cluster)
     if job.phase is Phase.STARTING:
         return False, "job is starting"
     texts = {RunState.RUNS: "job is running", RunState.DONE: "leader hook succeeded"}
-    return False, texts.get(job.run.state, f"job ended: {for_display(job.run.told.ending)}")
+    return False, texts.get(job.run.state, f"job ended: {job.run.told.ending}")
 
 
 def _fault_text(job: JobState, own: Run | None) -> str:
@@ -264,8 +263,8 @@ def _fault_text(job: JobState, own: Run | None) -> str:
         return "job failed" if retry_ms is None else f"job failed; retry in {spoken(retry_ms / 1_000)}"
     return CAUSE_WORDS[job.fault.cause].format(
         node=job.fault.node,
-        why="" if job.run is None else for_display(job.run.why_not_ready),
-        waits_for=for_display(job.facts.lease.waits_for or "the job to start"),
+        why="" if job.run is None else job.run.why_not_ready,
+        waits_for=job.facts.lease.waits_for or "the job to start",
     )
 
 
@@ -275,9 +274,9 @@ def _about(status: Status, cluster: Cluster) -> str:
     if run is not None and run.told.finishing is not None:
         return f"finishing: {progress_text(run.told.finishing)}"
     if run is not None and run.state is RunState.FAILED and run.told.ago_ms < _FAILED_FOR_MS:
-        return f"job failed: {for_display(run.told.ending)}"
+        return f"job failed: {run.told.ending}"
     if status.role == Role.LEARNER:
         return "replicates the log, does not vote"
     # In a partition, the nodes on both sides warn of the cut links. Only the rows of the isolated ones show it.
     warnings = (each for each in status.warnings if not (cluster.groups and each.startswith(_INJECTED)))
-    return for_display(next(warnings, ""))
+    return next(warnings, "")

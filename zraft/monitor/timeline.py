@@ -13,7 +13,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from zraft.client.job.power_offs import PowerOff, PowerOffResult
-from zraft.client.observe.leaderperiods import LeaderPeriod, judged_periods
+from zraft.client.observe.leaderperiods import JudgedPeriod, LeaderPeriod, judged_periods
 from zraft.client.observe.verdict import brief, groups_of
 from zraft.config.job.definition import SHELL
 from zraft.job.state.finishing import cause_text, end_remark
@@ -107,7 +107,7 @@ def happenings(events: Iterable[Event | Decoded], *, folds: bool = True) -> list
         for event, body in others
         if isinstance(body, StartedEvent)
     ]
-    periods = [each.period for each in judged_periods([], ordered)]
+    periods = judged_periods([], ordered)
     found = [*_of_leaders(periods, ordered), *_of_scripts(ordered), *_of_links(ordered), *_of_members(ordered)]
     if folds:
         found += [*_fold_restarts(restarts), *fold_starts(starts)]
@@ -133,7 +133,7 @@ def _with_bodies(events: Iterable[Event | Decoded]) -> Iterator[Decoded]:
 # -- leaders -----------------------------------------------------------------------------------------------------------
 
 
-def _of_leaders(periods: Sequence[LeaderPeriod], events: Iterable[Decoded]) -> Iterator[Happening]:
+def _of_leaders(periods: Sequence[JudgedPeriod], events: Iterable[Decoded]) -> Iterator[Happening]:
     """Yield a line for each election, and for each noticeable time without a leader."""
     votes = {
         body.term: vote_count(body.votes_for, body.expected)
@@ -141,14 +141,16 @@ def _of_leaders(periods: Sequence[LeaderPeriod], events: Iterable[Decoded]) -> I
         if isinstance(body, CandidacyEvent) and body.outcome == "won" and body.votes_for
     }
     before: LeaderPeriod | None = None
-    for period in periods:
+    former = ""
+    for led in periods:
+        period = led.period
         if before is not None and before.to_ms is not None and period.from_ms - before.to_ms >= LEADERLESS_MS:
             yield _no_leader(before)
         about = f" with {votes[period.term]}" if period.term in votes else ""
-        former = _as_remark(leader_fate(before)) if before is not None and before.why else ""
         text = f"elected leader in term {period.term}{about}{former}"
         yield Happening(period.from_ms, period.node, text, "leads", term=period.term)
         before = period
+        former = _as_remark(leader_fate(led)) if period.why else ""
     if before is not None and before.to_ms is not None:
         yield _no_leader(before)
 

@@ -67,10 +67,10 @@ def new_scheduler(
         has_new_cleanup = not is_given_up and debt.links and not debt.inherited_by(next_debt).links
         releases_left = left_releases(debt.links) if has_new_cleanup else []
         if debt.is_lasting and debt.cleaner and is_given_up:
-            warning = "the old service may still be up, since the job has changed before its stop script succeeded"
+            warning = "the old service may still be up, since the job has changed before its stop hook succeeded"
         elif debt.is_lasting and releases_left:
             warning = (
-                f"the service may still be up in {releases_left[0]!r}, since a changed follower script follows the link"
+                f"the service may still be up in {releases_left[0]!r}, since a changed follower hook follows the link"
             )
         # If no link has been switched, the new cleanup hook is in the run's release, and must stay there from now on.
         debts.append(replace(debt, cleanup=next_debt.cleanup) if has_new_cleanup and not releases_left else debt)

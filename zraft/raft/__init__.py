@@ -18,7 +18,8 @@ Reading order
 3. Small modules with one idea each: `quorum` (majorities), `membership` (which nodes belong to the cluster), `log`,
    `snapshots`, `moves` (a member at a new address), `progress` (what a leader knows about one follower) and `reads`.
 4. `state` holds what all roles share. `follower`, `candidate` and `leader` are the roles. A leader has two helpers:
-   `reconfiguration` (changes of membership) and `transfer` (leadership transfer, with `policy` and `failback`).
+   `reconfiguration` (changes of membership) and `transfer` (leadership transfer, with `policy`, `failback` and
+   `transfer_reason`).
 5. `core` again: it checks the term of every message, answers requests for votes, and changes the role of the node.
 6. `invariants` states what must be true of one node, and `describe` turns entries, messages and state into text.
 

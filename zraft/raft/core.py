@@ -34,6 +34,7 @@ from zraft.raft.policy import Policy
 from zraft.raft.ready import Ready, RoleChange, Write
 from zraft.raft.snapshots import Snapshots
 from zraft.raft.state import EndedLeader, Settings, State
+from zraft.raft.transfer_reason import UNSTATED, Why
 from zraft.raft.types import (
     Ballot,
     Cause,
@@ -359,12 +360,14 @@ class Raft(Voter):
             raise NotYet("this node is not the leader, or is transferring leadership")
         return role
 
-    def transfer(self, target: NodeId | None, now: float, why: str = "", *, is_leaving: bool = False) -> NodeId | None:
+    def transfer(
+        self, target: NodeId | None, now: float, why: Why = UNSTATED, *, is_leaving: bool = False
+    ) -> NodeId | None:
         """Begin to transfer leadership to `target`, or to the best successor; return it, or None if impossible.
 
         Only a leader that `is_leaving` anyway transfers leadership to a node of lower rank.
         Any other leader only plans the transfer while `Policy.must_finish` holds.
-        `why` is for people: it follows the name of this node in logs and in the history.
+        `why` is passed on to the successor, for logs and the history.
         `Ready.role_change` reports the success. After an election timeout the attempt ends, and proposals are accepted
         again.
         """

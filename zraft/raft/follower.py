@@ -17,6 +17,7 @@ from zraft.raft.messages import (
 from zraft.raft.reads import ForwardedReads
 from zraft.raft.ready import ReadReady
 from zraft.raft.state import State
+from zraft.raft.transfer_reason import Why
 from zraft.raft.types import FEATURE_LEVEL, Cause, EntryId, Index, NodeId, Role, Snapshot
 
 
@@ -102,7 +103,7 @@ class Follower:
                 self.state.reads.extend(ReadReady(context, message.index) for context in confirmed)
             case TimeoutNow() if self.state.may_stand and self.state.accepts_leadership:
                 # Thesis §3.10: at once, without a pre-vote.
-                self.state.note("told_to_stand", leader=source, why=message.why)
+                self.state.note("told_to_stand", leader=source, why=Why(message.reason, message.why, message.failure))
                 self.state.become_candidate(Cause.TRANSFER, self.state.now)
 
     def granted_vote(self) -> None:

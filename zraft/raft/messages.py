@@ -196,7 +196,9 @@ class TimeoutNow(msgspec.Struct, frozen=True, array_like=True):
 
     term: Term
     why: str = ""
-    """Why the sender gives up leadership, as text."""
+    """Why the sender gives up leadership, as text. This and the next two fields are those of a `Why`."""
+    reason: str = ""
+    failure: str = ""
 
 
 class ReadIndex(msgspec.Struct, frozen=True, array_like=True):

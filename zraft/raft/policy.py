@@ -13,6 +13,7 @@ from enum import IntEnum
 
 import msgspec
 
+from zraft.raft.transfer_reason import Why
 from zraft.raft.types import NodeId, Report, Schemas
 
 
@@ -69,8 +70,8 @@ class Policy(msgspec.Struct, frozen=True):
     report: Report | None = None
     """What this node tells its leader, for the leader's `judge`. A leader's heartbeats carry its own report."""
     judge: Callable[[Report], Standing] = lambda report: Standing()
-    why: str = ""
-    """The reason to log for a transfer to a node that `goes_before` this one; if empty, priority is named."""
+    why: Why | None = None
+    """The reason for a transfer to a node that `goes_before` this one; if None, priority is named."""
     excluded: tuple[NodeId, ...] = ()
     """The members whose rank is ``NEVER``, whatever they report."""
     is_busy: bool = False

@@ -16,6 +16,7 @@ from zraft.raft.messages import TimeoutNow
 from zraft.raft.policy import Rank, Standing, can_replace, can_stand_in, can_take_over, goes_before, is_downgrade
 from zraft.raft.reconfiguration import Reconfiguration
 from zraft.raft.state import State
+from zraft.raft.transfer_reason import UNSTATED, TransferReason, Why
 from zraft.raft.types import Cause, NodeId
 
 DISK_TIMEOUTS_MAX = 15
@@ -32,8 +33,8 @@ class Transfer(msgspec.Struct):
     target: NodeId
     deadline: float
     """When to give up: an election timeout after the request."""
-    why: str
-    """Why this leader gives up leadership, as text."""
+    why: Why
+    """Why this leader gives up leadership."""
     told: bool = False
     """Whether `TimeoutNow` has been sent."""
 
@@ -43,7 +44,7 @@ class PlannedTransfer(msgspec.Struct, frozen=True):
 
     target: NodeId | None = None
     """The node that a request has named; None for the best successor."""
-    why: str = ""
+    why: Why = UNSTATED
     is_requested: bool = False
     """False if the leader itself prefers another node. It reconsiders that at each tick."""
 
@@ -83,7 +84,7 @@ class LeadershipTransfer:
         """The node that has been told to stand for election."""
         return self.current.target if self.current and self.current.told else None
 
-    def request(self, target: NodeId | None, why: str, *, is_leaving: bool = False) -> NodeId | None:
+    def request(self, target: NodeId | None, why: Why, *, is_leaving: bool = False) -> NodeId | None:
         """Begin or plan a transfer, as `Raft.transfer` describes; return the successor, or None if there is none."""
         if target is None and self.current is not None:
             return self.current.target
@@ -99,7 +100,7 @@ class LeadershipTransfer:
             return chosen
         return chosen if self.begin(chosen, why) else None
 
-    def begin(self, target: NodeId, why: str) -> bool:
+    def begin(self, target: NodeId, why: Why) -> bool:
         """Transfer leadership to `target` once it has the whole log; False if another node was already told to stand.
 
         A new target does not extend the deadline of a transfer in progress, so proposals are never refused for longer
@@ -125,7 +126,8 @@ class LeadershipTransfer:
         transfer.told = True
         self._reconfiguration.is_frozen = True
         self._state.note("transfer", target=peer, done=True, why=transfer.why)
-        self._state.send(peer, TimeoutNow(self._state.term, transfer.why))
+        why = transfer.why
+        self._state.send(peer, TimeoutNow(self._state.term, why.text, why.reason, why.failure))
 
     def standing_of(self, node: NodeId) -> Standing:
         """Return the standing of a member, by its last report and this leader's policy."""
@@ -229,7 +231,7 @@ class LeadershipTransfer:
         # Prefer a node that was already told: if two nodes stand at the same time, neither may win.
         successor = self.successor or next((peer for peer in self.heirs() if self._has_all(peer)), None)
         if successor is not None:
-            self._state.send(successor, TimeoutNow(self._state.term, "removed"))
+            self._state.send(successor, TimeoutNow(self._state.term, "removed", TransferReason.REMOVED))
         self._state.become_follower(self._state.term, None, "removed")
 
     def _abort(self) -> bool:
@@ -267,7 +269,7 @@ class LeadershipTransfer:
             return False
         self._for_disk = True
         state.note("disk_stalled", target=able[0])
-        self.begin(able[0], "disk has stalled")
+        self.begin(able[0], Why(TransferReason.UNFIT, "disk has stalled"))
         return True
 
     def _transfer_to_preferred(self, *, was_planned: bool) -> None:
@@ -292,7 +294,8 @@ class LeadershipTransfer:
         elif able:
             best = max(able, key=lambda peer: (_merit(each := connected[peer]), -each.failed_term, each.priority))
             state.failed_transfers[best] = min(state.failed_transfers.get(best, 0) + 1, PREFERENCE_DOUBLINGS)
-            self.begin(best, (state.policy.why if better else "") or f"{best} has a higher priority")
+            by_priority = Why(TransferReason.FAILBACK, f"{best} has a higher priority")
+            self.begin(best, (state.policy.why if better else None) or by_priority)
 
     def _has_unequal_peer(self, own: Standing) -> bool:
         """Return whether a peer has another nonzero priority than this leader, or more equipment."""

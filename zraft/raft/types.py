@@ -80,8 +80,6 @@ class EntryKind(IntEnum):
 
 Report = dict[str, Any]
 """What a node's caller tells the leader's caller with each answer to a heartbeat; see `policy`."""
-STOPPING = "stopping"
-"""Why a leader transfers leadership before a clean stop. Event files keep this text as a code."""
 ENTRY_BYTES = 64
 """Approximate size of an entry without its data, so that limits also hold for many empty entries."""
 

@@ -26,6 +26,7 @@ from zraft.wire.requests import Batch, EntryView, OwnedSessionChange, Status
 from zraft.wire.script_exit import ExitReason, Result, result_of
 from zraft.wire.scriptlease import Drain, LeaseChange, ScriptLease
 from zraft.wire.scriptlease import read_entry as read_lease_entry
+from zraft.wire.transfer_words import classified, sentence_of
 
 COMMANDS_SHOWN_MAX = 3
 """Number of commands of one batch that are written out."""
@@ -73,6 +74,11 @@ _ENDINGS = {
     "another_leads": "another node leads this term",
     "higher_term": "a node has a higher term",
 }
+_STOP_ENTRIES = {
+    Stop: "stop requested by command",
+    StopProved: "stop confirmed; no node runs the job",
+    Start: "start requested by command",
+}
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
 _decode_ballot = msgspec.msgpack.Decoder(Ballot).decode
 _decode_session = msgspec.msgpack.Decoder(OwnedSessionChange).decode
@@ -88,9 +94,11 @@ def line(note: Note) -> tuple[str, str]:
         data["votes"] = ", ".join(data["votes_for"])
     elif note.kind == "transfer":
         outcome = "target told to take over" if data["done"] else "aborted, target did not catch up in time"
-        data["outcome"] = f"{outcome} ({data['why']})" if data["why"] else outcome
+        why = sentence_of(data["why"])
+        data["outcome"] = f"{outcome} ({why})" if why else outcome
     elif note.kind == "told_to_stand":
-        data["reason"] = f": {data['why']}" if data["why"] else ""
+        why = sentence_of(classified(data["why"]))
+        data["reason"] = f": {why}" if why else ""
     elif note.kind == "membership_change":
         data = {name: ", ".join(nodes) or "none" for name, nodes in data.items()}
     elif note.kind == "candidacy_lost":
@@ -110,7 +118,8 @@ def event(note: Note) -> Body | None:
             return CandidacyEvent(**fields)
         case "transfer" | "told_to_stand":
             fields.setdefault("done", True)
-            return TransferEvent(**fields)
+            why = classified(fields.pop("why"))
+            return TransferEvent(why=why.text, reason=str(why.reason), failure=why.failure, **fields)
         case "data_lost":
             return DataLostEvent(**fields)
     return None
@@ -215,7 +224,7 @@ def _entry_text(entry: Entry, describers: Mapping[str, Describer]) -> str:
         case EntryKind.SCRIPT_LEASE:
             text = _lease_text(read_lease_entry(entry.data))
         case EntryKind.TICK:
-            text = "comparison of states" if entry.data else "time update"
+            text = "the nodes compare their states" if entry.data else "time update"
         case _:
             text = f"{len(entry.data)} bytes"
     return text
@@ -223,12 +232,12 @@ def _entry_text(entry: Entry, describers: Mapping[str, Describer]) -> str:
 
 def _lease_text(change: LeaseChange) -> str:
     if isinstance(change, ScriptLease):
-        return f"{change.node} acquires the script lease of term {change.term}, handover {change.handover_ms} ms"
+        return f"{change.node} may run the job in term {change.term}"
     if isinstance(change, Drain):
         return f"{change.node} {'drained' if change.is_drained else 'undrained'}"
     if isinstance(change, Stop | StopProved | Start):
-        return {Stop: "job stopped", StopProved: "stop of the job proved", Start: "job started"}[type(change)]
-    return "scripts paused" if change.paused else "scripts resumed"
+        return _STOP_ENTRIES[type(change)]
+    return "hooks paused" if change.paused else "hooks resumed"
 
 
 def _membership_text(membership: Membership) -> str:
@@ -237,7 +246,7 @@ def _membership_text(membership: Membership) -> str:
     clauses += [f"{name} {', '.join(nodes)}" for name, nodes in groups.items() if nodes]
     for node, move in (membership.moves or {}).items():
         clauses.append(f"{node} moves to {move.to.peer}" if move.to else f"{node} at {membership.endpoints[node].peer}")
-    return "; ".join([*clauses, f"registered {', '.join(sorted(membership.disk_ids))}"])
+    return "; ".join([*clauses, f"data directories known for {', '.join(sorted(membership.disk_ids))}"])
 
 
 def _batch_text(batch: Batch, describers: Mapping[str, Describer]) -> str:

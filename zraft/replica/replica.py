@@ -39,7 +39,7 @@ from zraft.raft.messages import (
     RequestVoteResponse,
 )
 from zraft.raft.ready import Note, Ready, RoleChange, Write
-from zraft.raft.types import STOPPING, Endpoints, Entry, EntryKind, Index, NodeId, Schemas, Term
+from zraft.raft.types import Endpoints, Entry, EntryKind, Index, NodeId, Schemas, Term
 from zraft.replica import log_text
 from zraft.replica.assembly import assemble, schedules
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
@@ -69,6 +69,7 @@ from zraft.wire.requests import (
     VerifyRequest,
 )
 from zraft.wire.scriptlease import NO_SECRET, Notice, PeerMessage
+from zraft.wire.transfer_words import STOPPING
 
 ROUNDS_LOST_EVERY_MS = 10_000.0
 """The minimum time between log lines about lost heartbeat rounds. A leader loses several before it steps down."""
@@ -225,7 +226,7 @@ class Replica:
     def _heard_condition(self, source: NodeId, message: Heartbeat | HeartbeatResponse) -> None:
         """Pass on what a peer reports of its job and its hooks, which the decision to power it off needs."""
         answers_outdated_term = isinstance(message, HeartbeatResponse) and not message.round
-        if not answers_outdated_term:  # Such an answer has no report. Otherwise, only an old version sends none.
+        if not answers_outdated_term:  # Such an answer has no report.
             self.placement.heard_condition(source, message.term, message.report or {})
             self._need_parts_if_stale()
 

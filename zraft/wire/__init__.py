@@ -28,7 +28,7 @@ on them, and neither may import the other:
 
 * `fitness` decides which node may run the job, `readiness` when a run of it is ready, and `script_exit` whether a run
   of a hook has failed.
-* `splitbrain` and `slowness` have texts that both show to the operator.
+* `splitbrain`, `slowness` and `transfer_words` have texts that both show to the operator.
 * `sides`, `voters` and `voter_count` interpret the statuses of several nodes.
 
 Field names and the order of fields are part of the protocol. Nodes, clients and guards of different versions can talk

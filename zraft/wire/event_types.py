@@ -1,8 +1,8 @@
 """One struct for each kind of event. It is the typed form of `Event.data`, which we call the event's *body*.
 
-A field with a default is left out of the data while it has that value. A key that an older node does not send needs a
-default. If such a key must always be sent, writers must never use its default value. Fields that name a value of an
-enum are plain strings, because a later version may send other values.
+A field with a default is left out of the data while it has that value. A new key needs a default, since event files
+of earlier releases lack it. If such a key must always be sent, writers must never use its default value. Fields that
+name a value of an enum are plain strings, because a later version may send other values.
 
 ``zraft/docs/reference/events.md`` has the same keys in a table. `zraft.wire.event_reading` decodes events.
 """
@@ -13,8 +13,10 @@ from typing import Any
 
 import msgspec
 
+from zraft.raft.transfer_reason import Why
 from zraft.raft.types import Index, NodeId, Term
 from zraft.wire.requests import Status
+from zraft.wire.transfer_words import classified
 
 
 class RoleEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -113,7 +115,10 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     check_output: str | None = None
     """The last line of that check. It is confidential, so only the event file has it."""
     starts_again: bool | None = None
-    """For a service that has exited with 0: whether it is restarted at once. None from a node up to 0.16."""
+    """For a service that has exited with 0: whether it is restarted at once.
+
+    Old data: None in event files up to 0.16.
+    """
     planned_stop: str = ""
     """At the end of a job that was told to finish: the `StopCause`."""
     called_off: bool = False
@@ -172,7 +177,7 @@ class JobEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ends_term: bool | None = None
     """For a stop, whether the leader gives up its term for it."""
     stopped_ms: int | None = None
-    """For a start, when the job was stopped, in milliseconds since 1970. None from a node of 0.17."""
+    """For a start, when the job was stopped, in milliseconds since 1970. Old data: None in event files of 0.17."""
     stop_reason: str | None = None
     """For a start, the `reason` of the stop that it ends."""
 
@@ -240,11 +245,20 @@ class TransferEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     leader: NodeId | None = None
     """On the target: the leader that made the offer."""
     why: str | None = None
-    """The leader's reason, which may be empty. None from the earliest versions."""
+    """The leader's reason as text, which may be empty. Old data: None in the earliest event files."""
+    reason: str = ""
+    """A `TransferReason`; empty if the leader gave no reason. Old data: event files up to 0.21 lack it."""
+    failure: str = ""
+    """With the reason ``job_failed``: how the job has failed, such as ``exit code 3``."""
     check_failure: str = ""
     """As in `HookEvent`."""
     check_output: str | None = None
     """As in `HookEvent`."""
+
+    @property
+    def cause(self) -> Why:
+        """The leader's reason with all its parts, also if only its text was recorded."""
+        return classified(Why(self.reason, self.why or "", self.failure))
 
 
 class DataLostEvent(msgspec.Struct, frozen=True, kw_only=True):
@@ -315,7 +329,7 @@ class StoppingEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     reason: str
     """The name of the signal, or another cause."""
     planned: bool | None = None
-    """Whether an operator asked for it; None after an internal error, and from older nodes."""
+    """Whether an operator asked for it; None after an internal error. Old data: None in early event files."""
 
 
 class ProcessEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

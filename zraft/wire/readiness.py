@@ -31,7 +31,7 @@ class Readiness(StrEnum):
 
 
 class Evidence(NamedTuple):
-    """What is known of one run. The defaults also stand for what an older node does not report."""
+    """What is known of one run."""
 
     lasted_ms: float = 0
     """How long the run has lasted with all its floating IPs."""
@@ -51,7 +51,7 @@ def readiness_of(run: Evidence) -> tuple[Readiness, str]:
     if run.failure:
         return Readiness.FAILED, run.failure
     lacks = {
-        "it has exited with 0, and has not started again": run.awaits_restart,
+        "it exited with 0, and has not started again": run.awaits_restart,
         "its floating IP is not there": run.lacks_address,
         "the oneshot has not exited": run.is_oneshot and not run.has_succeeded,
         "its health check has not passed": run.awaits_check,
@@ -139,5 +139,5 @@ class Outage(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def has_check(self) -> bool:
-        """Whether the node has a health check. It is derived, so that it also works for older nodes."""
+        """Whether the node has a health check."""
         return self.allowed_ms > START_WITHIN_MS

@@ -9,7 +9,7 @@ reveals the first secret when no process of the job is left, and the second when
 too. So every node can check a notice against the log, no other node can forge one, and a repeated notice does no harm.
 
 A lease is *unbounded* if hooks were paused during its term: its job then has no deadline, and only a notice proves
-its end. In released names, "office" means the script lease.
+its end. In stored names and in JSON, "office" means the script lease.
 """
 
 from enum import StrEnum, auto
@@ -62,6 +62,11 @@ class Drain(msgspec.Struct, frozen=True, array_like=True, tag="drain"):
 LeaseChange = ScriptLease | Pause | Drain | Stop | StopProved | Start
 
 
+def kind_word(kind: str) -> str:
+    """Return the kind of a log entry as displays name it. The stored name of the entries above is ``office``."""
+    return "job" if kind == "office" else kind
+
+
 class Notice(msgspec.Struct, frozen=True, array_like=True):
     """Proves that the script lease of `term` has ended; sent by the guard, and by the node if it is running."""
 
@@ -104,11 +109,13 @@ class LeaseView(msgspec.Struct, frozen=True):
     paused: bool = False
     """Whether role changes start and stop no hooks."""
     unbounded: bool | None = None
-    """Whether a pause has taken the deadline from that node's job, and nothing proves its end; None up to 0.14."""
+    """Whether a pause has taken the deadline from that node's job, and nothing proves its end."""
     stop: StopView | None = None
     """None unless the job is stopped."""
     power_off: PowerOffView | None = None
     """What a leader with a power-off hook knows of the last lease holder; None if there is nothing to say."""
+    free_in_ms: int | None = None
+    """If the leader only waits for the job to stop on `node`: how long that takes at most."""
 
 
 class HostLoss(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -202,14 +209,14 @@ class ScriptRun(msgspec.Struct, frozen=True):
     retry_ms: int | None = None
     """In how many milliseconds this node may run it again; None if it needs no other attempt, or waits for a repair."""
     is_broken: bool | None = None
-    """Whether the node does not run the job again until its restart, as up to 0.14; None up to 0.10."""
+    """Always sent as False. Without it, commands of the previous release take exit code 127 for a lasting fault."""
     is_bundled: bool = False
     """Whether the leader hook is the example that comes with zraft."""
     readiness: str | None = None
-    """A `Readiness`; empty once a run that had not failed is over. None from a version up to 0.14."""
+    """A `Readiness`; empty once a run that had not failed is over."""
     why_not_ready: str = ""
     has_lost_processes: bool = False
-    """Whether the daemon of the job is gone, and no check has passed since. Up to 0.18, zraft itself ended it."""
+    """Whether the daemon of the job is gone, and no check has passed since."""
     seq: int = 0
     """The number of the run in its node's process."""
     restarts: int = 0
@@ -219,7 +226,7 @@ class ScriptRun(msgspec.Struct, frozen=True):
     is_unwatched_daemon: bool = False
     """Whether the service has put itself into the background, and no check shows that it works."""
     grace_ms: int = 0
-    """How long a command must allow for the job to exit, with any stop grace; 0 from a version up to 0.15."""
+    """How long a command must allow for the job to exit, with any stop grace."""
     has_been_ready: bool = False
     """Whether a run of this term has been ready, such as the one before a restart."""
     is_in_daemon_loop: bool = False
@@ -306,7 +313,7 @@ class LeaseState(msgspec.Struct):
     changes
         Number of changes to this state.
     drained
-        The drained members, sorted. Left out if there are none, since older versions do not know the field.
+        The drained members, sorted. Left out if there are none, as in the snapshots of earlier feature levels.
     stop
         The stop of the job. Left out in the same way.
     """

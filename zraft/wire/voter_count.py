@@ -20,7 +20,7 @@ CUT_OFF_S = 1.0
 """A node that has been a pre-candidate for this long counts as cut off from the leader."""
 ARRIVING_S = 2.0
 """The grace period for a node to reach the leader, after the node has started or its link is back."""
-CUT_OFF = "is cut off from the leader"
+CUT_OFF = "is partitioned from the leader"
 ARRIVING = "has not reached the leader yet"
 BLANK = "has no data"
 STAYS_OUT = "stays out"
@@ -118,7 +118,7 @@ def _partitioned(voters: list[Status]) -> dict[NodeId, str]:
     apart = {}
     for status in voters:
         if lost := [other.node for other in together if _are_cut(status, other)]:
-            apart[status.node] = f"is cut off from {' '.join(lost)}"
+            apart[status.node] = f"is partitioned from {' '.join(lost)}"
         else:
             together.append(status)
     return apart

@@ -128,7 +128,7 @@ def test_new_leader_compares_soon(is_used: bool) -> None:
     orders, leader = Orders(cluster), cluster.led()
     if is_used:
         cluster.do("a", "get")
-    leader.replica.raft.transfer(None, cluster.now, "test")
+    leader.replica.raft.transfer(None, cluster.now)
     cluster.led(other_than=leader.id)
     cluster.run(FIRST_AFTER_MS + 500)
     assert orders() == [("a",)] * is_used
@@ -140,7 +140,7 @@ def test_comparison_that_its_leader_does_not_finish_is_repeated(cluster: WithCla
     cluster.do("a", "spoil", at=follower, source=From.STALE)
     cluster.until(orders)
     cluster.run(1_500)
-    leader.replica.raft.transfer(None, cluster.now, "test")
+    leader.replica.raft.transfer(None, cluster.now)
     cluster.led(other_than=leader.id)
     release_digests(leader)
     cluster.until(lambda: follower.replica.comparison.differences, "it is found", FIRST_AFTER_MS + 1_000)

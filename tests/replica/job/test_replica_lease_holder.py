@@ -24,6 +24,7 @@ from zraft.hooks.deciding.restart_policy import BACKOFF_FIRST_MS
 from zraft.hooks.programs import Program
 from zraft.raft.membership import Change
 from zraft.raft.messages import Message, PreVote, RequestVoteResponse
+from zraft.raft.transfer_reason import UNSTATED
 from zraft.raft.types import EntryId, NodeId, Role
 from zraft.wire.requests import HooksPause, Outcome
 from zraft.wire.scriptlease import Notice, hash_secret
@@ -250,7 +251,8 @@ def test_status_names_lease_holder_and_reason_for_wait(cluster: VirtualCluster, 
     view = cluster.status(other).office
     assert view is not None
     assert (view.node, view.held) == (holder.id, False)
-    assert view.waits_for.startswith(f"the script of {holder.id} (term {holder.term}) to end, 1.8 s at most")
+    assert view.waits_for.startswith(f"the job to stop on {holder.id}, 1.8 s at most")
+    assert view.free_in_ms == pytest.approx(1_800, abs=50)
 
 
 def test_status_names_no_wait_for_the_bundled_script() -> None:
@@ -268,7 +270,7 @@ def test_leader_publishes_each_change_of_its_wait(cluster: VirtualCluster, holde
     """Monitors show the newest status, and the periodic one can be a second away."""
     assert published_waits(holder)[-1] == ""
     other = successor(cluster, holder)
-    assert published_waits(other)[-1].startswith(f"the script of {holder.id}")
+    assert published_waits(other)[-1].startswith(f"the job to stop on {holder.id}")
     office_after(cluster, other)
     waits = published_waits(other)
     assert waits[-1] == ""
@@ -290,7 +292,7 @@ def test_pause_starts_and_ends_no_script(cluster: VirtualCluster, holder: Virtua
     cluster.run(2 * HANDOVER_MS)
     assert {node.id: node.guard.told for node in cluster.running} == told
     view = cluster.status(other).office
-    assert view is not None and view.waits_for == "scripts are paused: zraft hooks resume"
+    assert view is not None and view.waits_for == "hooks are paused: zraft hooks resume"
     assert cluster.call(other, HooksPause(0, False)).outcome == Outcome.DONE
     cluster.run(2 * HANDOVER_MS)
     assert other.guard.told == told[other.id], "nobody knows whether the other one still runs"
@@ -332,7 +334,7 @@ def test_lease_is_requested_again_after_a_failed_transfer(cluster: VirtualCluste
     holder.kill()
     other = cluster.led()
     cluster.run(STRETCHED_MS - HEARTBEAT_MS)
-    assert other.replica.raft.role.transfer.begin(holder.id, "")
+    assert other.replica.raft.role.transfer.begin(holder.id, UNSTATED)
     assert office_after(cluster, other) == pytest.approx(ELECTION_MS[1], abs=HEARTBEAT_MS + AT_ONCE_MS)
 
 

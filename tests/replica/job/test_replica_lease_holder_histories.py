@@ -43,7 +43,7 @@ def test_next_leader_waits_for_handover_without_notice() -> None:
     won = cluster.now
     view = other.replica.status().office
     assert view is not None and (view.node, view.held) == (leader.id, False)
-    assert f"the script of {leader.id} (term 1) to end, " in view.waits_for
+    assert f"the job to stop on {leader.id}, " in view.waits_for
     cluster.until(lambda: other.replica.lease_holder.holds_lease, "it acquires the lease")
     assert handover_ms * 1.1 / 0.9 - 150 <= cluster.now - won <= handover_ms * 1.1 / 0.9 + 150
 
@@ -123,7 +123,7 @@ def test_paused_lease_blocks_successors_without_limit() -> None:
     paused(cluster, other, False)
     cluster.run(10_000)
     assert not other.replica.lease_holder.holds_lease
-    assert "proof that the script of" in other.replica.status().office.waits_for
+    assert "proof that the job on" in other.replica.status().office.waits_for
     leader.start()
     cluster.run(10_000)
     assert holds_lease(cluster) is None, "the only proof is lost"

@@ -317,7 +317,7 @@ def test_status_warns_at_once_of_processes_that_outlive_a_service(mode, warns):
     )
     node.turn()
     warnings = service.status(node).warnings
-    assert ["the leader script has exited, but left process 77" in each for each in warnings] == [True] * warns
+    assert ["the leader hook exited, but left process 77" in each for each in warnings] == [True] * warns
     transfer(service, "n2")
     service.served_by("n2")
     assert not service.status(node).warnings

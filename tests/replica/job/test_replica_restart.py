@@ -81,7 +81,7 @@ def test_restart_starts_a_failed_script_at_once(ask):
         why_not_restarted(before, seq, service.status(service["n1"]), print)
 
 
-@pytest.mark.parametrize("why", ["paused", "health check fails", "no leader script"])
+@pytest.mark.parametrize("why", ["paused", "health check fails", "no job of yours"])
 def test_restart_says_why_not(ask, why):
     service = Service(1)
     service.served_by("n1")

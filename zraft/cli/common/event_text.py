@@ -32,7 +32,8 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.events import Event, as_json
 from zraft.wire.script_exit import ExitReason
-from zraft.wording import entry_for_display, for_display
+from zraft.wire.scriptlease import kind_word
+from zraft.wire.transfer_words import sentence_of
 
 _NOT_SHOWN = frozenset(("status", "heartbeat"))
 """Kinds too frequent to print as text: a status each second, and up to hundreds of heartbeats."""
@@ -83,7 +84,7 @@ def _description(event: Event, body: Body | None) -> str:  # noqa: PLR0912 - one
         case DifferenceEvent():
             text = f"{body.what}: {body.text}"
         case EntryEvent():
-            text = " ".join((f"{body.index}@{body.term}", *entry_for_display(body.kind, body.text)))
+            text = f"{body.index}@{body.term} {kind_word(body.kind)} {body.text}"
         case LogEvent():
             text = f"{body.level} {body.message}"
         case HookEvent():
@@ -166,7 +167,7 @@ def _failed_check(body: HookEvent | TransferEvent) -> str:
     if not body.check_failure:
         return ""
     output = f": {body.check_output}" if body.check_output else ""
-    return f"; health check failed ({for_display(body.check_failure)}){output}"
+    return f"; health check failed ({body.check_failure}){output}"
 
 
 def _vote(vote: VoteEvent) -> str:
@@ -200,7 +201,7 @@ def _transfer(transfer: TransferEvent) -> str:
         text = f"told {transfer.target} to take over"
     else:
         text = f"aborted, since {transfer.target} did not catch up in time"
-    why = f"; reason: {for_display(transfer.why)}" if transfer.why else ""
+    why = f"; reason: {sentence_of(transfer.cause)}" if transfer.why else ""
     return text + why + _failed_check(transfer)
 
 

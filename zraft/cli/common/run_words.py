@@ -1,7 +1,6 @@
 """Why a run of the job ended, for people. JSON has the words of `zraft.client.job.history.why_ended`."""
 
 from zraft.client.job.history import Ending, JobRun, why_ended
-from zraft.wording import for_display
 
 _CAUSES = {
     Ending.HOST_LOST: "host lost: {node} became unreachable",
@@ -16,11 +15,6 @@ def cause_text(run: JobRun) -> str:
     if run.ending in _CAUSES:
         return _CAUSES[run.ending].format(node=run.node)
     return why_ended(run._replace(detail=""), with_output=False)
-
-
-def detail_text(run: JobRun) -> str:
-    """Return more on the end of a run, such as ``exit code 3``. The reason for a stop is the user's own text."""
-    return run.detail if run.ending is Ending.STOPPED else for_display(run.detail)
 
 
 def with_output(reason: str, output: str) -> str:

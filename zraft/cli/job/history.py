@@ -7,7 +7,7 @@ from typing import Any
 
 from zraft.cli.common.history_table import Columns, print_history
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
-from zraft.cli.common.run_words import cause_text, detail_text, with_output
+from zraft.cli.common.run_words import cause_text, with_output
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line
@@ -115,8 +115,7 @@ def _line(run: JobRun, now_ms: int, *, has_answer: bool) -> Line:
 def _reason(run: JobRun, *, has_answer: bool) -> str:
     """Return the column REASON. `has_answer` says whether any node has answered; if not, a run may be over."""
     if run.ending is not None:
-        detail = detail_text(run)
-        return with_output(f"{cause_text(run)} ({detail})" if detail else cause_text(run), run.output)
+        return with_output(f"{cause_text(run)} ({run.detail})" if run.detail else cause_text(run), run.output)
     if not (has_answer and run.is_recorded):
         return "(no end recorded)"
     return "(still active)" if run.has_succeeded else "(still running)"

@@ -10,14 +10,14 @@ is any member, seen as a candidate to take over the job.
 
 import json
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
 from zraft.cli.common.fields import Field, aligned
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
-from zraft.cli.common.run_words import cause_text, detail_text
+from zraft.cli.common.run_words import cause_text
 from zraft.cli.common.status_text import job_of
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config, unanswered
@@ -48,7 +48,6 @@ from zraft.wire.events import Event
 from zraft.wire.jobstop import StopView
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
-from zraft.wording import for_display, obstacle_for_display
 
 LAST_LINES = 5
 HOUR_MS = 3_600_000
@@ -64,7 +63,7 @@ TAKEOVER_WORDS = {
     Takeover.STALLED: "cannot take over: it {detail}",
     Takeover.UNFIT: "is unfit to take over: {detail}",
     Takeover.NO_MAJORITY: "cannot take over: too few voters are up for a majority",
-    Takeover.PAUSED: "cannot take over: scripts are paused until zraft hooks resume",
+    Takeover.PAUSED: "cannot take over: hooks are paused until zraft hooks resume",
 }
 """The ``message`` of each node in JSON."""
 OBSTACLES = {
@@ -223,7 +222,7 @@ def _headline(report: Report) -> str:
 
 
 def _problem(report: Report) -> str:
-    """Return the line below the headline: `_message`, worded for the screen instead of JSON."""
+    """Return the line below the headline: `_message`, with advice that suits the screen."""
     job = report.job
     if job.cause is Cause.NO_LEADER:
         return f"{_message(report)}, and the cluster has no leader. Run: zraft status"
@@ -233,7 +232,7 @@ def _problem(report: Report) -> str:
         return _message(report, with_details=not is_counted)
     if job.phase is Phase.UNKNOWN:
         return "the job is not running on any reachable node. Run: zraft status"
-    return _message(report, worded=for_display)
+    return _message(report)
 
 
 def _command_fields(report: Report) -> Iterator[Field]:
@@ -254,7 +253,7 @@ def _move_fields(runs: Sequence[JobRun]) -> Iterator[Field]:
     if move is None:
         return
     when = "" if move.ended_ms is None else f", {spoken(max(0, time.time() - move.ended_ms / 1_000))} ago"
-    why = ": ".join(filter(None, (cause_text(move), detail_text(move))))
+    why = ": ".join(filter(None, (cause_text(move), move.detail)))
     yield "Last move", f"{move.node} to {runs[-1].node}{when} ({why})"
     if move.output:
         yield "", f"last output on {move.node}: {move.output}"
@@ -287,10 +286,18 @@ def _standby_fields(report: Report) -> Iterator[Field]:
     obstacles = OBSTACLES if report.job.facts.finishing_run is None else _OBSTACLES_WHILE_FINISHING
     for each in standbys:
         if each.takeover in obstacles:
-            obstacle = obstacles[each.takeover].format(detail=obstacle_for_display(each.detail))
+            obstacle = obstacles[each.takeover].format(detail=_obstacle_detail(each))
             names_by_obstacle.setdefault(obstacle, []).append(each.node)
     for obstacle, names in names_by_obstacle.items():
         yield "", f"{', '.join(names)} cannot take over: {obstacle}"
+
+
+def _obstacle_detail(standby: Standby) -> str:
+    """Return why a node is stalled or unfit. The words for a backoff also suit several nodes on one line."""
+    if not standby.awaits_retry:
+        return standby.detail
+    how = f" ({standby.failure})" if standby.failure else ""
+    return f"the leader hook failed{how}; waiting to retry"
 
 
 def _follower_output_fields(job: JobState) -> Iterator[Field]:
@@ -303,20 +310,20 @@ def _follower_output_fields(job: JobState) -> Iterator[Field]:
         yield "", f"last output of the follower hook on {names}: {line}"
 
 
-def _message(report: Report, *, with_details: bool = True, worded: Callable[[str], str] = str) -> str:
-    """Return what is wrong with the job, or what it waits for. `worded` gets the reasons that nodes have sent."""
+def _message(report: Report, *, with_details: bool = True) -> str:
+    """Return what is wrong with the job, or what it waits for."""
     job = report.job
     if words := explain(job):
         return f"{words.line}.{words.details}" if words.details and with_details else words.line
     if job.run is not None:
-        return worded(job.run.why_not_ready)
+        return job.run.why_not_ready
     if job.phase is Phase.NONE:
         return "; ".join(report.edits) or f"no node has a job; {how_to_give(report.file)}"
     if job.phase is Phase.UNKNOWN:
         return "the job is not running on any reachable node. Run: zraft status"
     if job.facts.leader and (power_off := holder_words.wait_text(job.facts.leader.node, job.facts.lease.power_off)):
         return power_off
-    return f"it waits for {worded(job.facts.lease.waits_for) or 'its start'}"
+    return f"it waits for {job.facts.lease.waits_for or 'its start'}"
 
 
 def _takeover_text(standby: Standby) -> str:

@@ -16,7 +16,6 @@ from zraft.client.job.stop import STAYS_STOPPED, stop_job
 from zraft.errors import ZraftError
 from zraft.job.state.jobstate import Cause, Phase
 from zraft.text import iso
-from zraft.wording import for_display
 
 Timeout = Annotated[
     float | None,
@@ -53,10 +52,10 @@ def stop(
         keys = {"phase": Phase.STOPPED, "since": iso(recorded_stop.at_ms), "reason": recorded_stop.reason}
         print(json.dumps(keys | {"doubts": [each._asdict() for each in doubts]}), flush=True)
     if doubts and strict:
-        texts = "; ".join(for_display(each.text) for each in doubts)
+        texts = "; ".join(each.text for each in doubts)
         raise ZraftError(f"the stop is recorded, but {texts}; check that yourself. {STAYS_STOPPED}")
     for each in doubts:
-        print_note(f"{for_display(each.text)}; check that yourself")
+        print_note(f"{each.text}; check that yourself")
     if not as_json:
         print_wrapped("the job is stopped; to run it again: zraft job start")
 

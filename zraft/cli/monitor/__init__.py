@@ -2,7 +2,7 @@
 
 On a terminal, `playback` starts the screen, for a live cluster or a recording. `interactive` is its loop over events
 and keys, and `controls` has the keys that inject faults. `layout` draws a frame, and `log_view` the Raft logs in it.
-Without a terminal, `printer` prints each event as it arrives.
+`log_lines` has the lines of nodes and hooks. Without a terminal, `printer` prints each event as it arrives.
 """
 
 import os

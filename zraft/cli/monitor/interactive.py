@@ -19,7 +19,8 @@ from zraft.cli.common.event_text import event_as_text, is_shown
 from zraft.cli.common.recording import Recorder
 from zraft.cli.common.screen import Screen
 from zraft.cli.monitor.controls import Controls
-from zraft.cli.monitor.layout import Look, frame, log_text
+from zraft.cli.monitor.layout import Look, frame
+from zraft.cli.monitor.log_lines import log_text
 from zraft.cli.monitor.log_view import shown_columns
 from zraft.monitor.feed import Arrival, ScreenFeed
 from zraft.monitor.feed_events import LOGS, OWN_TYPES

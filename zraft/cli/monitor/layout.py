@@ -12,13 +12,13 @@ the keys. By default, the lower part has the *timeline* of what happened, and th
 colours it by the names of `terminal`, such as ``leader`` for green and ``down`` for red.
 """
 
-import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from textwrap import wrap
 from typing import NamedTuple
 
 from zraft.cli.common.status_text import block
 from zraft.cli.common.terminal import duration, paint, text_or_dash
+from zraft.cli.monitor.log_lines import clock, log_text
 from zraft.cli.monitor.log_view import log_lines
 from zraft.client.observe.elections import UNKNOWN, Candidacy
 from zraft.client.observe.findings import Level
@@ -30,12 +30,6 @@ from zraft.monitor.tails import Lines
 from zraft.monitor.timeline import Happening
 from zraft.raft.types import Role
 from zraft.text import fit, one_line
-from zraft.wire.event_reading import Decoded
-from zraft.wire.event_types import (
-    HookEvent,
-    LogEvent,
-)
-from zraft.wording import for_display, log_line_for_display, timeline_for_display
 
 WIDE = 100
 """From this width on, the table has more columns."""
@@ -132,16 +126,6 @@ def frame(
     below = _below(scene, look, columns, room, texts=texts, style=style)
     padding = [""] * (room - len(below))
     return [*top, *below, *padding, *keys][: max(1, height)]
-
-
-def clock(wall_ms: int) -> str:
-    """Return the time of day, in UTC as everywhere."""
-    return time.strftime("%H:%M:%S", time.gmtime(wall_ms / 1_000))
-
-
-def exact_clock(wall_ms: int) -> str:
-    """Return the time of day with milliseconds: a whole failover fits into one second."""
-    return f"{clock(wall_ms)}.{wall_ms % 1_000:03}"
 
 
 def _verdict(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
@@ -326,19 +310,8 @@ def _pane(lines: Lines, count: int) -> list[str]:
     """Return a title and the newest `count` lines of the job and its hooks, or of the nodes' log if there are none."""
     title = "JOB AND HOOK OUTPUT" if lines.has_scripts else "NODE LOGS"
     events = lines.output if lines.has_scripts else lines.log
-    texts = [f"  {log_text(each, worded=log_line_for_display)}" for each in events[-count:]] or ["  no recent lines"]
+    texts = [f"  {log_text(each, is_short=True)}" for each in events[-count:]] or ["  no recent lines"]
     return [f"{title} (newest last; l: more)", *texts]
-
-
-def log_text(line: Decoded, name_width: int = 3, *, worded: Callable[[str], str] = str) -> str:
-    """Return a line that a node has logged or a hook has printed, after its time and its node.
-
-    `worded` gets the messages of the node, and never the output of a hook.
-    """
-    event, body = line
-    assert isinstance(body, LogEvent | HookEvent), "only these kinds have lines"
-    text = f"{body.level} {worded(body.message)}" if isinstance(body, LogEvent) else body.line
-    return one_line(f"{exact_clock(line.happened_ms)}  {event.node:<{name_width}} {text}")
 
 
 def _happened(scene: Scene, look: Look, columns: int, room: int, *, extra: Sequence[str], style: _Style) -> list[str]:
@@ -361,7 +334,7 @@ def _lines_of(each: Happening, columns: int) -> list[str]:
     head = f"  {clock(each.at_ms)}  {each.node:<3} "
     width = max(20, columns - len(head))
     lines = []
-    rest = one_line(timeline_for_display(each.text))
+    rest = one_line(each.text)
     while len(rest) > width and " " in rest[:width]:
         first = rest[:width].rpartition(" ")[0]
         lines.append(first)
@@ -380,7 +353,7 @@ def _explanation(scene: Scene) -> list[str]:
         assert run is not None, "only nodes with a run are in the list"
         ago = duration(run.ago_ms / 1_000)
         title = f"LAST OUTPUT OF THE JOB ({node.name}, {ago} ago)"
-        return [title, f"  {one_line(run.output)}", f"  {for_display(run.ending)}"]
+        return [title, f"  {one_line(run.output)}", f"  {run.ending}"]
     if scene.groups:  # The sides of an injected partition.
         return ["NETWORK PARTITION", *(_group(group, scene) for group in scene.groups)]
     return _votes(scene)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 import zmq
 
 from zraft.cli.common.event_text import event_as_json, event_as_text, is_shown
-from zraft.cli.monitor.layout import exact_clock
+from zraft.cli.monitor.log_lines import exact_clock
 from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.config import Config
 from zraft.monitor.chronicle import Chronicle
@@ -20,7 +20,6 @@ from zraft.supervisor.process_log import ProcessLogReader
 from zraft.system.clock import boot_ms, process_start_ms
 from zraft.text import one_line
 from zraft.wire.events import Event
-from zraft.wording import timeline_for_display
 
 CHECK_EVERY_MS = 200
 """How often to check whether another cluster has taken the place of this one: the file system does not report it."""
@@ -95,7 +94,7 @@ class ChroniclePrinter(EventPrinter):
 def brief_text(line: Happening, name_width: int, *, has_clock: bool = True) -> str:
     """Return a line as ``--brief`` prints it."""
     clock = f"{exact_clock(line.at_ms)}  " if has_clock else ""
-    text = f"| {line.text}" if line.kind == "output" else f" {timeline_for_display(line.text)}"
+    text = f"| {line.text}" if line.kind == "output" else f" {line.text}"
     return f"{clock}{line.node:<{name_width}} {one_line(text)}"
 
 

@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.job.power_offs import PowerOff, PowerOffResult
-from zraft.client.observe.endings import Ending, failure_in
+from zraft.client.observe.endings import Ending
 from zraft.client.observe.eventlog import Records, completed, merged, read_past
 from zraft.client.observe.leaderperiods import PERIOD_KINDS, SLACK_MS, JudgedPeriod, judged_periods
 from zraft.client.transport.status import refreshed
@@ -328,9 +328,10 @@ def _without_end(run: JobRun, led: JudgedPeriod | None) -> JobRun:
 
 
 def _after_success(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Decoded], *, is_repeated: bool) -> JobRun:
-    """Judge a leader hook that has exited with 0. Nodes up to 0.16 do not record whether it was a service."""
+    """Judge a leader hook that has exited with 0."""
     reports = (body for _, body in aftermath if isinstance(body, HookEvent))
-    # True or False if the job was a service that ran in the foreground; None if it was not, or the node is older.
+    # True or False if the job was a service that ran in the foreground; None if it was not.
+    # Old data: event files up to 0.16 have None for a service too.
     restarts = next((each.starts_again for each in reports if each.starts_again is not None), None)
     if restarts or (restarts is None and is_repeated):
         return run._replace(ending=Ending.RECYCLED)
@@ -363,7 +364,7 @@ def _given_up(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Decoded
 def _detail(led: JudgedPeriod) -> str:
     """Return what the reason for a leadership's end adds to the `Ending`, such as an exit code; empty if nothing."""
     if led.ending is Ending.CRASH:
-        return failure_in(led.period.why)
+        return led.transfer.failure
     return led.period.why if led.ending in (Ending.UNFIT, Ending.FAILBACK) else ""
 
 
@@ -395,10 +396,10 @@ def _unrecorded(led: JudgedPeriod) -> JobRun:
 
 
 def _stops(events: Iterable[Decoded], standing: StopView | None) -> Iterator[_Stop]:
-    """Yield the stops that are known from beginning to end, oldest first. Up to 0.17, a start names no stop.
+    """Yield the stops that are known from beginning to end, oldest first.
 
-    `standing` is the stop that is in effect now. A newer node names the beginning of a stop in the event that ends it.
-    For an older one, the event before is used.
+    `standing` is the stop that is in effect now. The event that ends a stop names its beginning.
+    Old data: in event files up to 0.17 it does not, so the event before is used.
     """
     changes = [(event, body) for event, body in events if isinstance(body, JobEvent)]
     begun: _Stop | None = None

@@ -29,7 +29,6 @@ from zraft.wire.readiness import Readiness
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
 from zraft.wire.sides import leading
-from zraft.wording import for_display
 
 POLL_S = 0.1
 TIMEOUT_S = 60
@@ -75,7 +74,7 @@ def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Await
         if run.node != but and _has_failed_within(run, waited_ms):
             return Awaited(Readiness.FAILED, _failure_text(run), run.node)
     if job.run is None or job.node == but or not job.run.is_current:
-        waits = f": it waits for {for_display(job.facts.lease.waits_for)}" if job.facts.lease.waits_for else ""
+        waits = f": it waits for {job.facts.lease.waits_for}" if job.facts.lease.waits_for else ""
         return Awaited(None, f"the job has not started{waits}")
     return _progress(job.run, job.facts.nodes.known[job.run.node])
 
@@ -85,12 +84,10 @@ def _progress(run: Run, status: Status) -> Awaited:
     if run.told.daemon_crash:
         return _after_daemon_crash(run, status)
     if run.readiness is not Readiness.READY:
-        text = f"the job is still starting on {run.node}: {for_display(run.why_not_ready)}"
+        text = f"the job is still starting on {run.node}: {run.why_not_ready}"
         return Awaited(Readiness.STARTING, text, run.node)
     if run.told.is_in_daemon_loop:
-        return Awaited(
-            Readiness.FAILED, f"the job is not ready on {run.node}: {for_display(run.why_not_ready)}", run.node
-        )
+        return Awaited(Readiness.FAILED, f"the job is not ready on {run.node}: {run.why_not_ready}", run.node)
     return Awaited(Readiness.READY, f"the job is ready on {run.node}", run.node)
 
 
@@ -114,11 +111,11 @@ def _has_failed_within(run: Run, waited_ms: float) -> bool:
 
 def _failure_text(run: Run) -> str:
     last_line = f"; the job's last line: {one_line(run.told.output)}" if run.told.output else ""
-    advice = f" ({for_display(run.told.advice)})" if run.told.advice else ""
+    advice = f" ({run.told.advice})" if run.told.advice else ""
     hint = advice if run.state is RunState.FAILED else " (a slow service needs a --start-period)"
     if run.told.is_in_daemon_loop:
         hint = " (its runs keep leaving processes, which zraft ends: run the program in the foreground)"
-    return f"the job failed on {run.node}: {for_display(run.why_not_ready)}{hint}{last_line}"
+    return f"the job failed on {run.node}: {run.why_not_ready}{hint}{last_line}"
 
 
 def await_run(ask: Callable[[], Statuses], began: float, until: float, but: NodeId = "") -> tuple[Awaited, Statuses]:
@@ -207,6 +204,6 @@ def drain_notes(node: NodeId, run: Awaited, statuses: Statuses) -> Iterator[str]
     if newest_summary(statuses.values()).crashes.is_loop:
         yield "the job is in a crash loop, which this run has not outlasted yet: zraft status"
     if holder and holder.condition and (fault := fault_of(holder.condition)):
-        yield f"{run.node} has taken over as the last resort: {for_display(fault)}"
+        yield f"{run.node} has taken over as the last resort: {fault}"
     if own and own.condition and own.condition.follower_failure:
         yield f"the follower hook failed on {node}, so the service may still run there: zraft hooks history"

@@ -1,10 +1,8 @@
 """Why a leadership, or a run of the job, has ended."""
 
-import re
 from enum import StrEnum
 
-from zraft.raft.types import STOPPING
-from zraft.wire.fitness import BY_COMMAND, RELUCTANT
+from zraft.raft.transfer_reason import TransferReason
 
 
 class Ending(StrEnum):
@@ -34,30 +32,18 @@ class Ending(StrEnum):
     UNKNOWN = "unknown"
 
 
-_TRANSFERS = {
+_TRANSFERS: dict[str, Ending] = {
     "": Ending.TRANSFER,
-    BY_COMMAND: Ending.TRANSFER,
-    STOPPING: Ending.SHUTDOWN,
-    RELUCTANT: Ending.CRASH,
-    "drained": Ending.DRAIN,
-    "health check fails": Ending.CHECK_FAILED,
+    TransferReason.COMMAND: Ending.TRANSFER,
+    TransferReason.STOPPING: Ending.SHUTDOWN,
+    TransferReason.FAILBACK: Ending.FAILBACK,
+    TransferReason.DRAINED: Ending.DRAIN,
+    TransferReason.JOB_FAILED: Ending.CRASH,
+    TransferReason.DECLINES: Ending.CRASH,
+    TransferReason.CHECK_FAILS: Ending.CHECK_FAILED,
 }
-"""The ending, by the reason that a leader sends with a leadership transfer.
-
-`RELUCTANT` is the reason of a leader that gives up leadership because its hooks fail.
-"""
 
 
-def failure_in(why: str) -> str:
-    """Return how the job has failed, such as ``exit code 3``, from the reason for a transfer; empty if it has none."""
-    found = re.fullmatch(r"leader script failed \((.+)\)", why)
-    return found[1] if found else ""
-
-
-def ending_of_transfer(why: str) -> Ending:
-    """Classify the text that a leader of any version sends with a transfer."""
-    if failure_in(why):
-        return Ending.CRASH
-    if why.endswith("has a higher priority"):
-        return Ending.FAILBACK
-    return _TRANSFERS.get(why, Ending.UNFIT)
+def ending_of_transfer(reason: str) -> Ending:
+    """Return the ending for a `TransferReason`. It is empty if the leader gave none."""
+    return _TRANSFERS.get(reason, Ending.UNFIT)

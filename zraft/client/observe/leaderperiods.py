@@ -17,7 +17,8 @@ from typing import NamedTuple
 
 from zraft.client.observe.endings import Ending, ending_of_transfer
 from zraft.machines.history.commands import Leadership
-from zraft.raft.types import STOPPING, Cause, NodeId, Role, Term
+from zraft.raft.transfer_reason import UNSTATED, TransferReason, Why
+from zraft.raft.types import Cause, NodeId, Role, Term
 from zraft.wire.event_reading import Decoded, decoded
 from zraft.wire.event_types import (
     CandidacyEvent,
@@ -33,9 +34,9 @@ from zraft.wire.event_types import (
     TransferEvent,
 )
 from zraft.wire.events import Event
-from zraft.wire.fitness import RELUCTANT
 from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 from zraft.wire.scriptlease import StopCause
+from zraft.wire.transfer_words import job_failed, sentence_of
 
 PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process", "job"]
 """The kinds of events from which `leader_periods` learns."""
@@ -48,13 +49,13 @@ STOPPING_MS = 60_000
 NOTICED_MS = 10_000
 """A slow node records its new role within this time after the end of a leadership."""
 _STEPPED_DOWN = {
-    "quorum_lost": "no majority answered",
+    "quorum_lost": "lost quorum",
     "disk_stalled": "disk has stalled",
     "removed": "removed",
 }
 """The text for each reason for which a leader steps down."""
 _BY_CAUSE: dict[str, str] = {
-    Cause.TIMEOUT: "not heard by the others",
+    Cause.TIMEOUT: "became unreachable",
     Cause.NOTICE: "process ended",
     Cause.TRANSFER: "transferred",
 }
@@ -90,6 +91,8 @@ class JudgedPeriod(NamedTuple):
 
     period: LeaderPeriod
     ending: Ending | None
+    transfer: Why = UNSTATED
+    """The leader's reason, if it has transferred leadership."""
 
 
 class _Won(NamedTuple):
@@ -109,7 +112,7 @@ class _Clue(NamedTuple):
     """What the record says about the leader.
 
     * ``gave up``, ``stepped down``: it has ended its leadership on purpose, or because it could not go on.
-    * ``script``: its leader hook has ended. `text` says how it has failed, if it has.
+    * ``script``: its leader hook has ended. `why` says how it has failed, if it has.
     * ``stops``, ``ended``, ``started``, ``paused``, ``resumed``: what has happened to its process.
     * ``cut``: fault injection has partitioned it from the nodes in `text`, or has healed that if `text` is empty.
     * ``followed``, ``unheard``: the node in `text` follows it, or has stopped receiving its heartbeats.
@@ -118,6 +121,8 @@ class _Clue(NamedTuple):
     at_ms: int
     text: str
     ending: Ending = Ending.UNKNOWN
+    why: Why = UNSTATED
+    """The reason for a transfer."""
 
 
 def leader_periods(leaders: Sequence[Leadership], events: Iterable[Event]) -> list[LeaderPeriod]:
@@ -192,8 +197,8 @@ def _completes_stop(run: HookEvent) -> bool:
 
 
 def _transfer_clue(event: Event, transfer: TransferEvent) -> _Clue:
-    why = transfer.why or ""
-    return _Clue("gave up", event.wall_ms, why, ending_of_transfer(why))
+    why = transfer.cause
+    return _Clue("gave up", event.wall_ms, sentence_of(why), ending_of_transfer(why.reason), why)
 
 
 def _own_clue(each: Decoded) -> _Clue | None:
@@ -207,7 +212,7 @@ def _own_clue(each: Decoded) -> _Clue | None:
         case RoleEvent(prev_role=Role.LEADER) if body.reason in _STEPPED_DOWN:
             clue = _Clue("stepped down", at_ms, _STEPPED_DOWN[body.reason], _ENDINGS[body.reason])
         case HookEvent(event="leader", state=HookState.ENDED | HookState.FAILED):
-            clue = _Clue("script", at_ms, _failure(body))
+            clue = _Clue("script", at_ms, "", why=_failure(body))
         case JobEvent(ends_term=True):
             clue = _Clue("gave up", at_ms, "job stopped", Ending.STOPPED)
         case JobEvent(what=JobChange.RESTARTED):
@@ -225,10 +230,10 @@ def _own_clue(each: Decoded) -> _Clue | None:
     return clue
 
 
-def _failure(run: HookEvent) -> str:
-    """Return how a leader hook has failed, in the words of a transfer; empty if it has not."""
+def _failure(run: HookEvent) -> Why:
+    """Return how a leader hook has failed, as the reason for a transfer; `UNSTATED` if it has not."""
     end = ScriptExit.of_event(run)
-    return f"leader script failed ({end.describe()})" if end is not None and end.result is Result.FAILED else ""
+    return job_failed(end.describe()) if end is not None and end.result is Result.FAILED else UNSTATED
 
 
 def _period(
@@ -243,7 +248,7 @@ def _period(
     period = LeaderPeriod(won.term, won.node, won.at_ms, to_ms, end.text, won.log)
     has_stopped = end.kind == "ended" and any(clue.kind == "stops" and clue.at_ms <= end.at_ms for clue in clues)
     ending = Ending.SHUTDOWN if has_stopped else end.ending
-    return JudgedPeriod(_with_slow_nodes(period, end, following, slow), ending)
+    return JudgedPeriod(_with_slow_nodes(period, end, following, slow), ending, end.why)
 
 
 def _with_slow_nodes(
@@ -298,11 +303,11 @@ def _gave_up(clues: Iterable[_Clue], newest: Mapping[str, _Clue], following: _Wo
     told = newest.get("gave up")
     if told is None or (following is not None and following.cause not in (None, Cause.TRANSFER)):
         return None
-    # `RELUCTANT` says only that the leader could not run its hooks. The hook's own failure says more.
+    # `DECLINES` says only that the leader could not run the job. The hook's own failure says more.
     script = newest.get("script", _Clue("", 0, ""))
-    if told.text == RELUCTANT and script.text:
-        return told._replace(text=script.text)
-    if told.text != STOPPING:
+    if told.why.reason == TransferReason.DECLINES and script.why.failure:
+        return told._replace(text=sentence_of(script.why), why=script.why)
+    if told.why.reason != TransferReason.STOPPING:
         return told._replace(text=told.text or _BY_CAUSE[Cause.TRANSFER])
     # The leader has handed over because its node was stopping. The supervisor's record of the exit, if any, says why.
     for clue in clues:
@@ -330,7 +335,7 @@ def _cut_off(clues: Iterable[_Clue], first: Mapping[str, _Clue], until: float) -
     cuts = [clue for clue in clues if clue.kind == "cut" and clue.at_ms <= end_ms]
     if not cuts or not cuts[-1].text or end_ms == inf:
         return None
-    return _Clue("cut", int(end_ms), f"cut off from {cuts[-1].text}", Ending.CUT_OFF)
+    return _Clue("cut", int(end_ms), f"partitioned from {cuts[-1].text}", Ending.CUT_OFF)
 
 
 def _unheard(clues: Sequence[_Clue]) -> _Clue | None:

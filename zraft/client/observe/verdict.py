@@ -36,7 +36,6 @@ from zraft.wire.scriptlease import RunState
 from zraft.wire.sides import side_of, split_brain
 from zraft.wire.voter_count import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.wire.voters import Voters
-from zraft.wording import for_display
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
 _JOB_LEVELS = {None: Level.OK, Severity.DEGRADED: Level.DEGRADED, Severity.FAILING: Level.FAILING}
@@ -206,7 +205,7 @@ def _about_stalled(nodes: VoterCount, names: Iterable[NodeId]) -> str:
         return f"{name} {why}. Run: zraft member replace {name}"
     is_test = any(status.cut_off_from for status in nodes.known.values())  # Only fault injection sets this field.
     command = "zraft cluster heal" if is_test else f"zraft status {name}"
-    return f"{name} {for_display(why)}. Run: {command}"
+    return f"{name} {why}. Run: {command}"
 
 
 def _about_learners(nodes: VoterCount) -> str:
@@ -426,7 +425,7 @@ def _script(job: JobState) -> str:
         RunState.RUNS: f"The job has been running on {job.node} for {ago}.",
         RunState.DONE: f"The job is active on {job.node} (its leader hook succeeded {ago} ago).",
     }
-    return said.get(job.run.state, f"The job ended on {job.node} {ago} ago ({for_display(job.run.told.ending)}).")
+    return said.get(job.run.state, f"The job ended on {job.node} {ago} ago ({job.run.told.ending}).")
 
 
 def _who_leads(leader: Status, before: NodeId | None) -> str:

@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from zraft.client.observe.elections import WON, Candidacy, ElectionRecord
-from zraft.client.observe.leaderperiods import LeaderPeriod
+from zraft.client.observe.leaderperiods import JudgedPeriod
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.cluster import faults
 from zraft.config import Config
@@ -46,7 +46,6 @@ from zraft.wire.event_types import (
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
-from zraft.wording import for_display
 
 ELECTIONS_MAX = 60
 """How many elections the page shows."""
@@ -151,7 +150,7 @@ class Picture:
             self._reasons_of = scene.happened
             periods = self._model.leader_periods()
             self._reasons = reasons(periods)
-            self._leaders = {period.term: period.node for period in periods}
+            self._leaders = {each.period.term: each.period.node for each in periods}
         found = {
             "cluster": self._config.cluster.name,
             "verdict": scene.verdict.as_keys(),
@@ -387,13 +386,13 @@ def run_text(run: Run) -> str:
         return f"The leader hook succeeded on {run.node} {when}."
     if run.state is RunState.FAILED:
         again = "" if told.retry_ms is None else f" Next try in {spoken(told.retry_ms / 1_000)}."
-        return f"Failed on {run.node} {when}: {for_display(told.ending)}.{again}"
-    return f"Stopped on {run.node} {when}: {for_display(told.ending) or 'the node stepped down'}."
+        return f"Failed on {run.node} {when}: {told.ending}.{again}"
+    return f"Stopped on {run.node} {when}: {told.ending or 'the node stepped down'}."
 
 
-def reasons(periods: Iterable[LeaderPeriod]) -> dict[Term, str]:
+def reasons(periods: Iterable[JudgedPeriod]) -> dict[Term, str]:
     """Return for each term with a leader why it was elected: what became of the leader before."""
-    return {after.term: leader_fate(before) for before, after in pairwise(periods) if before.why}
+    return {after.period.term: leader_fate(before) for before, after in pairwise(periods) if before.period.why}
 
 
 def election_part(election: ElectionRecord, known: Mapping[Term, str]) -> dict[str, Any]:

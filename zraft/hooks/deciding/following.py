@@ -61,6 +61,6 @@ class Following:
         if self._doubtful_recoveries <= 1:
             return ""
         return (
-            "its check keeps failing soon after the leader_changed script, so that is no longer repeated;"
+            "its check keeps failing soon after the leader_changed hook, so that is no longer repeated;"
             " let the script wait for its effects, and restart this node if its service has lost the leader"
         )

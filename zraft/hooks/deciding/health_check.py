@@ -498,5 +498,5 @@ def _failure_text(end: ScriptExit) -> str:
     if not end.has_started:
         return end.reason
     if end.reason == ExitReason.TIMEOUT:
-        return "it exceeded its time limit"
+        return "it timed out"
     return f"signal {end.signal}" if end.exit_code is None else f"exit code {end.exit_code}"

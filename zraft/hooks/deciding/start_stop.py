@@ -16,7 +16,7 @@ from zraft.wire.event_types import HookEvent, HookState
 
 _FIX = "set mode: oneshot in hooks.leader (--leader-mode oneshot)"
 _INTERRUPTED = (
-    "the leader script was ended before it could exit, so the next leader has not waited for the cleanup;"
+    "the leader hook was ended before it could exit, so the next leader has not waited for the cleanup;"
     f" if it starts a job, {_FIX}; if it is the job, set mode: service"
 )
 
@@ -26,9 +26,9 @@ def describe_bound(settings: HookSettings) -> str:
     if settings.lasting is not None:
         return ""
     return (
-        "after the leader script has exited by itself, the next leader waits for the follower or stop script,"
+        "after the leader hook exited by itself, the next leader waits for the follower or stop hook,"
         f" but at most {waits_ms(settings):,} ms ({waits_ms(settings) / 1_000:.1f} s);"
-        f" if that script can take longer, or a handover can interrupt the leader script, {_FIX}"
+        f" if that script can take longer, or a handover can interrupt the leader hook, {_FIX}"
     )
 
 
@@ -102,6 +102,6 @@ class StartStopWatch:
         if not slow:
             return _INTERRUPTED if self._was_interrupted else ""
         return (
-            f"the {slow} script has taken longer than the {waits_ms(self._settings):,} ms that the next leader"
+            f"the {slow} hook has taken longer than the {waits_ms(self._settings):,} ms that the next leader"
             f" waits, so the job may have run on two nodes at once; {_FIX}"
         )

@@ -43,7 +43,7 @@ class ForeignProcessWatch:
         elif not self.warning:
             self.warning = (
                 f"this node may not end {describe_process(self._found)}, which a hook script has started: a second"
-                " leader script can start while it runs; run zraft as root, and give the hook its user"
+                " leader hook can start while it runs; run zraft as root, and give the hook its user"
                 " with the option user"
             )
             self._log(self.warning)

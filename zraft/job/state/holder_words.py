@@ -9,7 +9,6 @@ import math
 from zraft.raft.types import NodeId
 from zraft.text import spoken
 from zraft.wire.power_off import HolderState, PowerOffView
-from zraft.wording import for_display
 
 
 def wait_text(leader: NodeId, holder: PowerOffView | None) -> str:
@@ -36,7 +35,7 @@ def failed_stop_advice(leader: NodeId, holder: PowerOffView, to_repair: str) -> 
 def failed_power_off_advice(leader: NodeId, holder: PowerOffView) -> tuple[str, ...]:
     """Return the failure of the power-off hook, what follows from it, and the ways out."""
     node = holder.node
-    waits = f"{leader} waits for the power-off of {node}, but the power-off hook failed: {for_display(holder.failure)}."
+    waits = f"{leader} waits for the power-off of {node}, but the power-off hook failed: {holder.failure}."
     repair = f"Repair the hook on {leader}; it is retried. The wait also ends if {node} returns."
     if holder.starts_in_ms is None:
         return (waits, "The job does not start without it.", repair, _removal(node))
@@ -50,7 +49,7 @@ def outcome(holder: PowerOffView | None) -> tuple[str, ...]:
     ago = spoken(holder.ago_ms / 1_000)
     if holder.state == HolderState.POWERED_OFF:
         return (f"The power-off hook turned off {holder.node} {ago} ago.",)
-    how = f"failed: {for_display(holder.failure)}" if holder.failure else "did not finish"
+    how = f"failed: {holder.failure}" if holder.failure else "did not finish"
     return (
         f"The job was started {ago} ago without a power-off of {holder.node}, since that hook {how}.",
         f"The service may still run on {holder.node}, so make sure that its host is off.",

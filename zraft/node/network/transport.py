@@ -653,7 +653,7 @@ class FaultyLinks:
         deaf_to = self._links.deaf_to
         both = lost_to & deaf_to
         kinds = [
-            (both, "cut off from {}"),
+            (both, "partitioned from {}"),
             (lost_to - both, "messages to {} are dropped"),
             (deaf_to - both, "messages from {} are dropped"),
         ]

@@ -1,10 +1,11 @@
 """What the status of a node says about its job: the lease holder, what a leader waits for, and warnings.
 
 In the code, `held` is the last script lease in the log, whichever node holds it. A *cleanup* is a run of the follower
-hook that stops what the leader hook has started. The texts say "script" for the job and the hooks.
+hook that stops what the leader hook has started.
 """
 
 from math import inf
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -19,6 +20,15 @@ from zraft.wire.confidential import Confidential
 from zraft.wire.fitness import failed_hook_warning, repair_warning, why_not_fit
 from zraft.wire.power_off import HolderState, PowerOffView
 from zraft.wire.scriptlease import LeaseView
+
+
+class _Wait(NamedTuple):
+    """What a leader waits for."""
+
+    text: str
+    """Words that follow "waiting for"; empty if it does not wait."""
+    free_in_ms: int | None = None
+    """As in `LeaseView`."""
 
 
 class ScriptStatus(msgspec.Struct):
@@ -39,7 +49,8 @@ class ScriptStatus(msgspec.Struct):
         """
         lease_state = self.machines.lease_state
         role = self.raft.role
-        waits_for = self._waits_for(now) if isinstance(role, Leader) and self.scheduler.settings.has_script else ""
+        is_leader_with_job = isinstance(role, Leader) and self.scheduler.settings.has_script
+        waits_for, free_in_ms = self._wait(now) if is_leader_with_job else _Wait("")
         held = lease_state.held
         paused = lease_state.paused
         stop = self.placement.stop_proof.view()
@@ -57,10 +68,27 @@ class ScriptStatus(msgspec.Struct):
         holds = role.leader is not None and lease_state.is_held_by(role.leader, self.raft.term)
         is_unbounded = self.lease.unbounded_holder is not None
         view = LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused, is_unbounded, stop)
-        return replace(view, power_off=self.lease.power_off_view(now))
+        return replace(view, power_off=self.lease.power_off_view(now), free_in_ms=free_in_ms)
 
-    def _waits_for(self, now: float) -> str:  # noqa: PLR0911 - a return for each reason
-        """Return what this leader waits for before the job runs, in words that follow "waiting for"; or empty."""
+    def _wait(self, now: float) -> _Wait:
+        """Return what this leader waits for before the job runs."""
+        if (text := self._other_wait(now)) is not None:
+            return _Wait(text)
+        held = self.machines.lease_state.held
+        assert held is not None, "without an earlier lease, the leader waits for its entry"
+        node = held.lease.node
+        left_ms = self.lease.free_from() - now
+        if left_ms == inf:
+            return _Wait(
+                f"proof that the job on {node} (term {held.lease.term}) has ended;"
+                " it has no deadline because scripts were paused."
+                f" Run zraft leader --transfer {node}, once it answers: it does not wait for itself;"
+                f" or zraft member remove {node}, if its host is off for good"
+            )
+        return _Wait(f"the job to stop on {node}, {left_ms / 1_000:.1f} s at most", round(left_ms))
+
+    def _other_wait(self, now: float) -> str | None:  # noqa: PLR0911 - a return for each reason
+        """Return the text of `_wait`; None if this leader only waits for the end of the last holder's job."""
         if self.placement.is_cluster_stopping and not self.lease.holds_lease:
             return "its own stop, since the cluster is shutting down"
         lease_state = self.machines.lease_state
@@ -68,36 +96,27 @@ class ScriptStatus(msgspec.Struct):
         held = lease_state.held
         left_ms = self.lease.free_from() - now
         is_cleaning = self.scheduler.runs.is_cleaning
-        if self.lease.holds_lease or lease_state.is_stopped:  # Older commands know of a stop only by this text.
+        if self.lease.holds_lease or lease_state.is_stopped:
             return "zraft job start, since the job is stopped" if lease_state.is_stopped else retry_wait
         if not self.placement.may_start and (unfit := why_not_fit(replace(self.placement.condition, declines=False))):
             return f"another node that can lead: {unfit}"
         if lease_state.paused:
-            return "scripts are paused: zraft hooks resume"
+            return "hooks are paused: zraft hooks resume"
         if self.placement.awaits_check and not is_cleaning:
             return "its health check, which must pass again after zraft job start"
         if (holder := self.lease.power_off_view(now)) is not None and holder.is_awaited:
             return _holder_text(holder)
         if not self.raft.is_established or is_cleaning or held is None or left_ms <= 0:
             return retry_wait or (self._cleanup_text(now) if is_cleaning else "its log entry to be committed")
-        node = held.lease.node
-        old_job = f"the script of {node} (term {held.lease.term})"
-        if left_ms == inf:
-            return (
-                f"proof that {old_job} has ended; it has no deadline because scripts were paused."
-                f" Run zraft leader --transfer {node}, once it answers: it does not wait for itself;"
-                f" or zraft member remove {node}, if its host is off for good"
-            )
-        cleanup = "" if self.scheduler.settings.lasting is False else ", with its follower script"
-        return f"{old_job} to end, {left_ms / 1_000:.1f} s at most{cleanup}"
+        return None
 
     def _cleanup_text(self, now: float) -> str:
         """Return which part of a running cleanup the leader waits for."""
         left_ms = max(0.0, self.placement.cleanup_until - now)
-        when = "at its time limit" if left_ms == inf else f"in {left_ms / 1_000:.0f} s"
+        when = "at its timeout" if left_ms == inf else f"in {left_ms / 1_000:.0f} s"
         if self.scheduler.leader_hook.leftovers.has_processes:
             return "the processes that a hook has left to exit"
-        return f"its follower script, which must exit; zraft ends that script {when}"
+        return f"its follower hook, which must exit; zraft ends that script {when}"
 
     def warnings(self, now: float, check_output: str) -> list[str]:
         """Return the warnings about this node's hooks, such as a failed cleanup."""
@@ -134,13 +153,15 @@ class ScriptStatus(msgspec.Struct):
 
 
 def _holder_text(holder: PowerOffView) -> str:
-    """Return what the leader waits for, for commands that do not know `LeaseView.power_off`."""
-    failure = f", which has failed ({holder.failure})" if holder.failure else ""
+    """Return what the leader waits for, as the text beside `LeaseView.power_off`."""
     if holder.state in (HolderState.STOPPING, HolderState.STOP_FAILED):
+        failure = f", which failed ({holder.failure})" if holder.failure else ""
         return f"the follower hook on {holder.node}{failure}"
     if holder.state == HolderState.SILENT:
         return f"{holder.node} to answer, or to be powered off"
-    return f"the power-off hook for {holder.node}{failure}"
+    if holder.failure:
+        return f"the power-off of {holder.node}; the hook failed ({holder.failure})"
+    return f"the power-off hook for {holder.node}"
 
 
 def retry_text(scheduler: HookScheduler, now_ms: float) -> str:
@@ -154,7 +175,7 @@ def retry_text(scheduler: HookScheduler, now_ms: float) -> str:
     if scheduler.node_condition.check_context.is_restarting:
         return "the end of its last run, for a restart"
     if life.awaits_restart:
-        return "the next leader, since its job has exited with 0, and this node may not start it again"
+        return "the next leader, since its job exited with 0, and this node may not start it again"
     if retry_at is None or retry_at <= now_ms:
         return ""
-    return f"the next attempt to run its leader script, which has failed, in {(retry_at - now_ms) / 1_000:.1f} s"
+    return f"the next attempt to run its leader hook, which failed, in {(retry_at - now_ms) / 1_000:.1f} s"

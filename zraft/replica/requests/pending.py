@@ -45,7 +45,6 @@ from zraft.replica.requests.successors import drain_refusal, pause_refusal, why_
 from zraft.replica.requests.watches import Watches
 from zraft.replica.upgrades.feature_level import LevelRaiser
 from zraft.replica.usage import Usage
-from zraft.wire.fitness import BY_COMMAND
 from zraft.wire.requests import (
     BATCH_BYTES_MAX,
     CALLS_MAX,
@@ -68,6 +67,7 @@ from zraft.wire.requests import (
     TransferRequest,
 )
 from zraft.wire.scriptlease import Drain, Pause, entry_data
+from zraft.wire.transfer_words import BY_COMMAND
 
 REQUESTS_MAX = 16_384
 """Limit of requests that wait at one node."""
