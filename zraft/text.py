@@ -7,7 +7,6 @@ from bisect import bisect_left
 from collections.abc import Mapping
 from datetime import UTC, datetime, time, timedelta
 from typing import AnyStr
-from unicodedata import east_asian_width
 
 _CONTROLS = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
 """A table for `str.translate` that escapes all control characters but tab and newline."""
@@ -44,26 +43,6 @@ def ascii_json(encoded: bytes) -> str:
     return re.sub("[^\0-\x7f]+", lambda found: json.dumps(found[0])[1:-1], encoded.decode())
 
 
-def fit(text: str, width: int) -> str:
-    """Return `text` shortened to `width` columns of a terminal; a shortened text ends with ``…``."""
-    if len(text) <= width and text.isascii():
-        return text
-    used = 0
-    for position, character in enumerate(text):
-        # Wide (W) and fullwidth (F) characters take two columns.
-        used += 2 if east_asian_width(character) in "WF" else 1
-        if used > width:
-            return _cut(text[:position], width)
-    return text
-
-
-def _cut(text: str, width: int) -> str:
-    """Return as much of `text` as fits into `width` columns together with a final ``…``."""
-    while text and sum(2 if east_asian_width(character) in "WF" else 1 for character in text) >= width:
-        text = text[:-1]
-    return f"{text}…" if width > 0 else ""
-
-
 def wants_colour(fd: int, environment: Mapping[str, str]) -> bool:
     """Return whether to use colours on `fd`: only on a terminal, and not if NO_COLOR is set (no-color.org)."""
     return os.isatty(fd) and not environment.get("NO_COLOR") and environment.get("TERM") != "dumb"
@@ -71,6 +50,7 @@ def wants_colour(fd: int, environment: Mapping[str, str]) -> bool:
 
 LATEST_MS = 253_402_300_799_999
 """The end of the year 9999, the last time that `datetime` supports."""
+_EPOCH = datetime.fromtimestamp(0, UTC)
 _UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _TIME_OF_DAY = re.compile(r"\d\d:\d\d(:\d\d)?")
 _SPAN = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(ms|[smhd])")
@@ -97,8 +77,12 @@ def size_text(size: int) -> str:
 
 def iso(wall_ms: int) -> str:
     """Return milliseconds since 1970 as ``2026-01-31T12:00:00.000Z``, limited to the years 1970 to 9999."""
-    moment = datetime.fromtimestamp(min(max(wall_ms, 0), LATEST_MS) / 1_000, UTC)
-    return moment.strftime("%Y-%m-%dT%H:%M:%S.") + f"{min(max(wall_ms, 0), LATEST_MS) % 1_000:03}Z"
+    return iso_of(_EPOCH + timedelta(milliseconds=min(max(wall_ms, 0), LATEST_MS)))
+
+
+def iso_of(moment: datetime) -> str:
+    """Return a time in the form of `iso`, which is in UTC."""
+    return moment.astimezone(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def duration_s(text: str) -> float:

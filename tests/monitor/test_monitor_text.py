@@ -5,7 +5,7 @@ import json
 from tests.wire.whole_events import whole
 from zraft.cli.common.event_text import event_as_json, event_as_text, is_shown
 from zraft.cli.common.terminal import duration
-from zraft.text import fit, one_line
+from zraft.text import one_line
 from zraft.wire import events
 from zraft.wire.events import Event
 
@@ -91,12 +91,3 @@ def test_duration_is_short_text():
     assert [duration(seconds) for seconds in (0, 9.94, 59.9, 60, 3_599, 3_600, 86_399, 90_000)] == [
         "0.0s", "9.9s", "59s", "1m00s", "59m59s", "1h00m", "23h59m", "1d01h",
     ]  # fmt: skip
-
-
-def test_fit_cuts_text_by_its_columns():
-    assert fit("abcdef", 6) == "abcdef"
-    assert fit("abcdefg", 6) == "abcde…"
-    assert fit("漢字漢字", 8) == "漢字漢字"
-    assert fit("漢字漢字", 7) == "漢字漢…"
-    assert fit("漢字漢字", 6) == "漢字…"
-    assert fit("abc", 0) == ""

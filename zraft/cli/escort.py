@@ -20,11 +20,12 @@ from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.screen import Screen
 from zraft.cli.common.target import client_config, find_config
 from zraft.cli.common.terminal import Line, grid
+from zraft.cli.common.width import fit
 from zraft.client.client import Client
 from zraft.client.escort import Formation, March, Point, Position
 from zraft.errors import ClusterReplaced, Unavailable, ZraftError
 from zraft.machines.escort.commands import EVERY_MS, EVERY_MS_MAX, PLACE_UNITS_MAX
-from zraft.text import fit, wants_colour
+from zraft.text import wants_colour
 
 app = typer.Typer(help="A demo of replicated state: move points on a map.", add_completion=False, no_args_is_help=True)
 

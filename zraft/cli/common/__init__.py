@@ -12,7 +12,7 @@ No command imports another command, so whatever two of them need belongs here. N
 * Checks: `requirements` checks the host, and `removal` checks that members can be removed safely.
 * The user's commands: `locked_run` runs one under a lock, and `watch_command` runs one after each change.
 * Output: `streams` sets up the standard streams, `terminal` has tables and colours, `history_table` fits a long table
-  to the terminal, `fields` aligns labelled lines, and `screen` draws on the whole terminal.
+  to the terminal, `fields` aligns labelled lines, `width` measures text, and `screen` draws on the whole terminal.
 * Wording: `status_text` for the status of nodes, `event_text` for events, `hook_words` for runs of hooks, `run_words`
   for runs of the job, and `token_text` for join tokens.
 * Files: `recording` writes and replays recordings of the monitor, and `units` has the parts of a systemd unit that

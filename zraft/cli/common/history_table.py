@@ -12,9 +12,8 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from rich.cells import cell_len
-
 from zraft.cli.common.terminal import CELL_MAX, Line, grid, paint
+from zraft.cli.common.width import width_of
 from zraft.text import one_line, wants_colour
 
 _BELOW = "..."
@@ -49,7 +48,7 @@ class _Row(NamedTuple):
         return [
             header
             for header, cell in self.cells.items()
-            if header not in self.fixed and cell_len(cell) > max(longest, len(header))
+            if header not in self.fixed and width_of(cell) > max(longest, len(header))
         ]
 
     def line(self, longest: int) -> Line:
@@ -108,10 +107,10 @@ def _row(columns: Columns, line: Line) -> _Row:
 def _width(headers: Sequence[str], rows: Sequence[_Row], longest: int) -> int:
     """Return the width of the table if cells over `longest` columns move below their rows."""
     by_column = zip(headers, *(row.line(longest).cells for row in rows), strict=True)
-    return sum(max(map(cell_len, cells)) + _GAP for cells in by_column) - _GAP
+    return sum(max(map(width_of, cells)) + _GAP for cells in by_column) - _GAP
 
 
 def _wrapped(text: str, width: int) -> list[str]:
-    has_wide_characters = cell_len(text) > len(text)
+    has_wide_characters = width_of(text) > len(text)
     characters = width // 2 if has_wide_characters else width
     return textwrap.wrap(text, max(characters, 1), break_on_hyphens=False)

@@ -25,6 +25,7 @@ import typer
 
 from zraft.cli.common import durations
 from zraft.cli.common.streams import say
+from zraft.cli.common.width import fit
 from zraft.client.client import Client
 from zraft.client.leases import lock_log
 from zraft.client.locks import Lock
@@ -37,7 +38,7 @@ from zraft.system import family
 from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE
 from zraft.system.process_tree import kill_all_descendants
 from zraft.system.signal_queue import SignalQueue
-from zraft.text import fit, one_line
+from zraft.text import one_line
 
 FAILED = 125
 """The exit code if zraft itself has failed."""

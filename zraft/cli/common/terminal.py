@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from zraft.text import fit, one_line
+from zraft.cli.common.width import fit, width_of
+from zraft.text import one_line
 
 _NUMBERS = frozenset(("TERM", "COMMIT", "APPLIED", "LAST", "AGE", "UPTIME", "PID"))
 """Headers of columns that are aligned to the right."""
@@ -54,7 +55,7 @@ def grid(
         return fit(one_line(cell), longest) if cuts_cells else one_line(cell)
 
     cells = [tuple(headers), *(tuple(map(shown, row.cells)) for row in rows)]
-    widths = [max(len(row[column]) for row in cells) for column in range(len(headers))]
+    widths = [max(width_of(row[column]) for row in cells) for column in range(len(headers))]
     # Two blanks separate the columns, or one if the table would be too wide with two.
     gap = "  " if width is None or sum(widths) + 2 * (len(widths) - 1) <= width else " "
     styles = ["header", *(row.style for row in rows)]
@@ -65,10 +66,10 @@ def grid(
 
 
 def _joined(headers: Sequence[str], row: Sequence[str], widths: Sequence[int], gap: str, width: int | None) -> str:
-    padded = (
-        f"{cell:>{size}}" if header in _NUMBERS else f"{cell:<{size}}"
-        for header, cell, size in zip(headers, row, widths, strict=True)
-    )
+    padded = []
+    for header, cell, size in zip(headers, row, widths, strict=True):
+        blanks = " " * (size - width_of(cell))
+        padded.append(blanks + cell if header in _NUMBERS else cell + blanks)
     text = gap.join(padded).rstrip()
     return text if width is None else fit(text, width)
 

@@ -19,10 +19,10 @@ from itertools import islice
 from typing import BinaryIO
 
 from zraft.cli.common.options import NUMBER_MAX, lease_number
+from zraft.cli.common.width import fit
 from zraft.client.transactions import Compare, Delete, Put, Step, span
 from zraft.errors import ConfigError, TooLarge, TooManyOperations
 from zraft.machines.kv.commands import OPERATIONS_MAX, Field, Range
-from zraft.text import fit
 
 PARTS = ("compares:", "success requests (get, put, del):", "failure requests (get, put, del):")
 """The titles of the three parts, which are shown to a user who types at a terminal."""
@@ -129,7 +129,7 @@ def _check_rest(file: BinaryIO, left: int) -> None:
 
 
 def _short(line: str) -> str:
-    return fit(line[: _SHOWN_MAX + 1], _SHOWN_MAX)
+    return fit(line, _SHOWN_MAX)
 
 
 def condition(line: str) -> Compare:

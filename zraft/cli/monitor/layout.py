@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from zraft.cli.common.status_text import block
 from zraft.cli.common.terminal import duration, paint, text_or_dash
+from zraft.cli.common.width import fit
 from zraft.cli.monitor.log_lines import clock, log_text
 from zraft.cli.monitor.log_view import log_lines
 from zraft.client.observe.elections import UNKNOWN, Candidacy
@@ -29,7 +30,7 @@ from zraft.monitor.node_row import NodeRow
 from zraft.monitor.tails import Lines
 from zraft.monitor.timeline import Happening
 from zraft.raft.types import Role
-from zraft.text import fit, one_line
+from zraft.text import one_line
 
 WIDE = 100
 """From this width on, the table has more columns."""

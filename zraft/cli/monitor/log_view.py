@@ -8,9 +8,10 @@ begins with its *head*: the node's mark, such as ``*`` for the leader, its name 
 
 from collections.abc import Callable, Sequence
 
+from zraft.cli.common.width import fit
 from zraft.monitor.logs import LogGrid, LogRow
 from zraft.raft.types import Index
-from zraft.text import fit, one_line
+from zraft.text import one_line
 
 LEGEND = "  [2] committed, term 2   (2) uncommitted   <2> replaced an entry   left/right"
 _STATE_WIDTH = 10
