@@ -1,6 +1,6 @@
 """What the monitor showed in five states, as recorded from real nodes.
 
-The recordings are stored data of an early release, and stay as they are. `replayed` adds what today's nodes send.
+The recordings are stored data of an early release, and stay as they are. `replayed` gives their statuses today's words.
 """
 
 import re
@@ -31,15 +31,10 @@ def replayed(recording: str) -> tuple[list[str], list[Arrival]]:
 
 
 def _current_data(event: Event) -> dict:
-    if event.kind == "hook":  # The recorded output has no time of its own, so all events of a run get the same clock.
-        return event.data | {"at_ms": event.wall_ms}
     if event.kind != "status":
         return event.data
-    status = event.data | {"has_script": True}
+    status = dict(event.data)
     status["warnings"] = [each.replace("cut off from", "partitioned from") for each in status["warnings"]]
-    if run := status.get("script"):
-        why_not_ready = run["ending"] if run["state"] == "failed" else ""
-        status["script"] = run | {"readiness": "failed" if why_not_ready else "ready", "why_not_ready": why_not_ready}
     if lease := status.get("office"):
         status["office"] = lease | _current_wait(lease["waits_for"])
     return status

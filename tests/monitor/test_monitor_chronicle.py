@@ -39,7 +39,8 @@ class Reader:
         self.add(node, "role", term, term=term, role="follower", prev_role="leader", reason="quorum_lost")
 
     def script(self, state, seq=1, **data):
-        data.setdefault("at_ms", self.now_ms + 1)
+        if state != "output":  # As in old recordings, whose output has only the time of its event.
+            data["at_ms"] = 0
         self.add("n1", "hook", event="leader", seq=seq, state=state, **data)
 
 
