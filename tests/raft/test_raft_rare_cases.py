@@ -278,7 +278,7 @@ def test_unfit_leader_begins_one_transfer_and_says_why():
     leader = rig.rafts["n1"]
     set_condition(leader, check_failure="exit code 1")
     rig.elapse(300, flowing=False)
-    assert leader.role.transfer.current.why == "health check fails"
+    assert leader.role.transfer.current.why.text == "health check fails"
     assert sum(leader.failed_transfers.values()) == 1
 
 

@@ -63,8 +63,9 @@ def test_committed_membership_is_published_once(
 def test_transfer_is_published(cluster: VirtualCluster, leader: VirtualNode, follower: VirtualNode) -> None:
     cluster.call(leader, TransferRequest(0, follower.id))
     cluster.until(lambda: follower.role == Role.LEADER, "the other leads")
-    assert told(leader, "transfer") == [{"target": follower.id, "done": True, "why": "transferred by command"}]
-    assert told(follower, "transfer") == [{"leader": leader.id, "done": True, "why": "transferred by command"}]
+    both = {"done": True, "why": "transferred by command", "reason": "command"}
+    assert told(leader, "transfer") == [{"target": follower.id, **both}]
+    assert told(follower, "transfer") == [{"leader": leader.id, **both}]
     assert told(follower, "candidacy")[-1]["cause"] == "transfer"
 
 
