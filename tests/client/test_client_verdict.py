@@ -467,3 +467,9 @@ def test_check_that_has_never_passed_gets_its_likely_cause(code: int, cause: str
     failed = Condition(has_script=True, check_failure=f"exit code {code}", check_failed_term=3)
     holder = Condition(has_script=True, is_holder=True, is_unproven=True)
     assert cause in verdict(n1=status("n1", condition=failed), n2=status("n2", condition=holder))[2]
+
+
+@pytest.mark.parametrize(("free_in_ms", "within"), [(3_020, "3 s"), (3_060, "4 s")])
+def test_wait_for_the_last_holder_is_rounded_up_from_its_tenths(free_in_ms: int, within: str) -> None:
+    lease = LeaseView("n1", 3, 90, False, "any words", free_in_ms=free_in_ms)
+    assert f"n2 starts it within {within}," in verdict(n2=status("n2", has_script=True, office=lease))[2]

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.text import LATEST_MS, common_prefix, iso, since
+from zraft.text import LATEST_MS, common_prefix, iso, iso_of, since
 
 NOW_MS = 1_769_860_800_123  # 2026-01-31T12:00:00.123Z
 
@@ -71,3 +71,7 @@ def test_common_prefix_is_the_longest():
     for one, other in product(words, words):
         longest = max((each for each in words if one.startswith(each) and other.startswith(each)), key=len)
         assert (common_prefix(one, other), common_prefix(one.encode(), other.encode())) == (longest, longest.encode())
+
+
+def test_local_time_is_written_in_utc():
+    assert iso_of(datetime.fromisoformat("2026-01-31T14:00:00.123999+02:00")) == "2026-01-31T12:00:00.123Z"

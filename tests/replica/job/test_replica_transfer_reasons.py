@@ -2,14 +2,14 @@
 
 import pytest
 
-from tests.replica.virtual_service import FAILS, pair
+from tests.replica.virtual_service import FAILS, Service, pair
 from zraft.raft.policy import Policy
 from zraft.raft.ready import Note
 from zraft.raft.transfer_reason import TransferReason, Why
 from zraft.replica import log_text
 from zraft.wire.event_types import TransferEvent
 from zraft.wire.fitness import Condition, with_condition
-from zraft.wire.transfer_words import sentence_of
+from zraft.wire.transfer_words import BY_COMMAND, sentence_of
 
 
 def crash(node):
@@ -76,3 +76,18 @@ def test_text_from_a_leader_of_the_previous_release_is_classified(text, reason, 
 def test_text_is_not_parsed_beside_a_reason():
     event = TransferEvent(done=True, why="its check printed: n2 has a higher priority", reason="unfit")
     assert event.cause.reason == TransferReason.UNFIT
+
+
+@pytest.mark.parametrize(
+    ("why", "ends_backoff"),
+    [(BY_COMMAND, True), (Why(text="transferred by command"), True), (Why(text="stopping"), False)],
+)
+def test_transfer_by_command_ends_the_backoff_also_from_the_previous_release(why, ends_backoff):
+    service = Service(1)
+    service.served_by("n1")
+    node = service["n1"]
+    crash(node)
+    node.turn()
+    assert service.status(node).script.retry_ms
+    node.replica.placement.noted(Note("told_to_stand", {"leader": "n2", "why": why}))
+    assert (not service.status(node).script.retry_ms) == ends_backoff

@@ -1,0 +1,25 @@
+"""What ``zraft job status`` says of a standby whose job has failed."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.replica import job_situations as situations
+from zraft.cli.job.status import Report, as_lines
+from zraft.job.state.jobstate import job_state
+from zraft.wire.scriptlease import ScriptRun
+
+
+@pytest.mark.parametrize(
+    ("retry_ms", "check_failure", "obstacle"),
+    [
+        (1_000, "", "the leader hook failed; waiting to retry"),
+        (60_000, "", "the leader hook failed (exit code 3); waiting to retry"),
+        (60_000, "it timed out", "its health check fails: it timed out"),
+    ],
+)
+def test_backoff_is_named_unless_another_fault_lasts(retry_ms, check_failure, obstacle):
+    statuses = situations.running()
+    run = ScriptRun("failed", 0, 900, "exit code 3", retry_ms=retry_ms, readiness="failed")
+    condition = replace(statuses["n2"].condition, declines=True, is_backing_off=True, check_failure=check_failure)
+    statuses["n2"] = replace(statuses["n2"], script=run, condition=condition)
+    assert f"n2 cannot take over: {obstacle}" in map(str.strip, as_lines(Report(job_state(statuses))))
