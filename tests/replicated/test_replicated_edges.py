@@ -14,8 +14,9 @@ from msgspec import inspect as types
 
 import zraft
 from zraft.errors import UnfitMachine, WrongArgument
-from zraft.machines import feature_level, migration
+from zraft.machines import feature_level
 from zraft.machines.machine import Applied
+from zraft.machines.old_data import migration
 from zraft.machines.replicated import answers, defaults, narrowing, offer, shell
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.interface import decode_request

@@ -12,7 +12,7 @@ from tests.replica.virtual_cluster import VirtualNode
 from tests.replicated.changing import Changing
 from tests.replicated.likeness import picture
 from zraft.errors import InvalidRequest
-from zraft.machines import migration
+from zraft.machines.old_data import migration
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.interface import interface_of

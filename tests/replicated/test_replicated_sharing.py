@@ -9,8 +9,8 @@ import pytest
 
 import zraft
 from zraft.machines.digest import digest_of
+from zraft.machines.old_data.legacy_sharing import Sharing
 from zraft.machines.replicated.adapter import Adapter
-from zraft.machines.replicated.legacysharing import Sharing
 from zraft.raft.types import Schema
 
 

@@ -18,7 +18,6 @@ For the user's machines:
   is the same on all nodes.
 * `replicated` makes a state machine of a class with marked methods. `classes` and `snapshotmarks` recognise such
   machines and their snapshots, without importing that package.
-* `migration` gives all nodes the leader's state of a class when its codec changes.
 * `reset` empties them between two tests, for the pytest plugin.
 
 For all machines:
@@ -26,5 +25,6 @@ For all machines:
 * `session_table` has the newest answers to each client.
 * `feature_level` and `schemas` say which versions of zraft and of a class are enabled.
 * `digest` lets nodes compare their states.
+* `old_data` has, or lists, the code that only opens the data of earlier releases.
 * `leap` says where numbers continue after a recovery or a restore.
 """

@@ -61,6 +61,7 @@ def failure_answer(machine: str, error: BaseException, level: int, *, is_command
     """Return the answer for a bug in a machine: only the exception's type, as its text may contain memory addresses."""
     code = Answer.INVALID
     text = f"the machine {machine} failed: {type(error).__name__}"
+    # Old data: below level 5, a failure has no code of its own, and a shorter text.
     if level >= OWN_MACHINES:
         effect = "part of the command's change may stay; " if is_command else ""
         code = Answer.FAILED

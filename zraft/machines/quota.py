@@ -20,7 +20,7 @@ class Quota:
         self.bytes_max = 0
         """The quota in effect; 0 while there is none."""
         self.inherited_bytes = 0
-        """While the quota is waived: the size of the data when feature level 3 began. Otherwise 0."""
+        """Old data: while the quota is waived, the size of the data when feature level 3 began. Otherwise 0."""
         self._refused_bytes = 0
         """The room that the last refused command needed; 0 once the data has grown again. Only `is_full` reads it."""
         self._sizes: list[Callable[[], int]] = []

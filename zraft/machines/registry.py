@@ -13,7 +13,7 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError, UnfitMachine
-from zraft.machines import feature_level, migration, reset
+from zraft.machines import feature_level, reset
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.classes import is_adapter
@@ -27,6 +27,7 @@ from zraft.machines.keys.store import Keys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
+from zraft.machines.old_data import migration
 from zraft.machines.user import load_check
 from zraft.machines.user.import_path import look_as_configured
 from zraft.machines.user.load_check import Unfit

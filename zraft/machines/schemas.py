@@ -10,14 +10,14 @@ import re
 from zraft.raft.types import Schema, Schemas
 
 EXACT = "the codec of zraft 0.11"
-"""The name that stands for the exact codec, from feature level 6 on.
+"""Old data: the name that stands for the exact codec, from feature level 6 on.
 
 Until it is enabled, the `legacy` codec is used.
 """
 GRAPHS = "the codec of zraft 0.12"
-"""The name for graphs and the newer types in each schema from feature level 7 on; see `Rules.is_current`."""
+"""Old data: the name for graphs and the newer types in each schema from feature level 7 on; see `Rules.is_current`."""
 URLS = "the codec as of zraft 0.13"
-"""The name for pydantic's URLs and secrets, which a node with pydantic offers from feature level 8 on.
+"""Old data: the name for pydantic's URLs and secrets, which a node with pydantic offers from feature level 8 on.
 
 It contains `AS`, so `missing_from` never asks for it, and a leader of zraft 0.12 reports no change of the class.
 """

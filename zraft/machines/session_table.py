@@ -30,7 +30,8 @@ class Session(msgspec.Struct, array_like=True, gc=False):
     """The public key that has opened it; empty for the secret."""
 
     def as_saved(self) -> tuple[object, ...]:
-        """Return its fields for a snapshot. Without an owner, they are those of the versions before 0.8.0."""
+        """Return its fields for a snapshot."""
+        # Old data: without an owner, they are those of the versions before 0.8.0.
         fields = (self.number, self.used_ms, self.sequence, self.answers)
         return (*fields, self.owner) if self.owner else fields
 

@@ -126,6 +126,7 @@ def read_snapshot(
         raise StorageError(f"the snapshot is damaged: {error}; restore it from another node") from error
     records.expect_end()
     # The users' machines that this node has, but the cluster has not enabled. They are in no snapshot.
+    # Old data: below level 5, a machine is in the snapshot without being enabled.
     unused = own.offered.keys() - own.enabled.keys() if level >= feature_level.OWN_MACHINES else set()
     if unused:
         own.forget_observations()

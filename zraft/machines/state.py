@@ -36,7 +36,7 @@ from random import Random
 import msgspec
 
 from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StoreFull, UnfitMachine, ZraftError
-from zraft.machines import failures, feature_level, migration
+from zraft.machines import failures, feature_level
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.classes import SHELL_MARK, is_adapter
 from zraft.machines.digest import digest_of
@@ -54,6 +54,7 @@ from zraft.machines.machine import (
     ScheduledCommand,
     StateMachine,
 )
+from zraft.machines.old_data import migration
 from zraft.machines.quota import Quota
 from zraft.machines.session_table import KEPT_BYTES_MAX, Session, SessionTable
 from zraft.machines.snapshot_format import SnapshotHead, read_snapshot, restore_machine, snapshot_of, write_snapshot
@@ -307,8 +308,10 @@ class Machines:
         """Apply the commands of a batch, and return one answer for each, also for those that are deferred."""
         if batch.machine == feature_level.MACHINE:
             return self._raise_level(*feature_level.read_all(batch.commands), entry)
+        # Old data: a class that has data in the legacy codec is migrated once.
         if batch.machine == migration.MACHINE and batch.session == OWN_SESSION:
             return (yield from self._migrate(migration.decode(batch.commands[0])))
+        # Old data: below level 5, a user's machine takes commands without being enabled.
         if batch.machine not in self._machines and self.feature_level < feature_level.OWN_MACHINES:
             raise not_mounted(batch.machine, f"entry {entry.index} of the log is for")
         if self.own.waits(batch.machine, self.feature_level):
@@ -405,6 +408,7 @@ class Machines:
                     return _DONE + self._apply_watched(batch, at, answers)
                 return _DONE + (yield from store.applying(batch.commands[len(answers.given)], at))
             except (InvalidRequest, StoreFull, AccessDenied) as refusal:
+                # Old data: below level 3, a refusal has no code.
                 return failures.refusal_answer(refusal, with_code=at.feature_level >= feature_level.CODES)
         except MemoryError as error:
             raise _no_memory(at, batch.machine, f"command {len(answers.given) + 1} of {len(batch.commands)}") from error
@@ -423,6 +427,7 @@ class Machines:
         self._watch.begin(batch.machine, COMMAND, batch.commands[len(answers.given)])
         try:
             result = _apply_whole(self._machines[batch.machine], batch.commands, at, answers, self._watch.goes_on)
+            # Old data: below level 5, str and None are no results.
             return failures.as_bytes(result) if at.feature_level >= feature_level.OWN_MACHINES else result
         finally:
             self._watch.end()
@@ -445,7 +450,7 @@ class Machines:
 
     def _fitted(self, name: str, answer: bytes, answers: "_Answers") -> bytes:
         """Return the answer to a command, or what replaces it if it does not fit into the reply."""
-        if not answers.may_defer:  # Below feature level 3, the limit is for all answers together.
+        if not answers.may_defer:  # Old data: below feature level 3, the limit is for all answers together.
             size = answers.size + len(answer)
             if size <= ANSWERS_BYTES_MAX:
                 return answer
@@ -497,6 +502,7 @@ class Machines:
 
     def has_begun(self, name: str) -> bool:
         """Return whether a machine of this node is in use: its feature level has begun, or it has been enabled."""
+        # Old data: a built-in machine is in no snapshot from before its level.
         level_has_begun = self.feature_level >= feature_level.MACHINES_FROM.get(name, 0)
         return level_has_begun and not self.own.waits(name, self.feature_level)
 
@@ -575,6 +581,7 @@ class Machines:
         replicated = (self.leader, self.membership, *limits, copy(self.lease_state), self.log_bytes)
         head = SnapshotHead(self.index, self.term, self.time_ms, *replicated)
         parts = [(name, snapshot_of(name, machine)) for name, machine in self._machines.items() if self.has_begun(name)]
+        # Old data: a snapshot of level 0 has no level, and one below level 5 has it among the other parts.
         if self.feature_level:
             parts.append((feature_level.MACHINE, iter(feature_level.commands(self.feature_level, self.own.enabled))))
         parts.sort(key=itemgetter(0))

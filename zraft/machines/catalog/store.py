@@ -109,6 +109,7 @@ class Catalog:
             decoded = commands.decode_command(command)
         except (msgspec.MsgspecError, ValueError) as error:
             raise InvalidRequest("not a command of catalog") from error
+        # Old data: below level 2, a topic has only a simple name.
         check(decoded, only_simple_names=at.feature_level < TOPIC_TEXTS)
         return _encode(self._verbs[type(decoded)](decoded, at))
 

@@ -66,7 +66,7 @@ def _touched(operations: list[Operation], level: int) -> Work[Touched]:
             parts.append((then_written | otherwise_written, then_removed + otherwise_removed))
             yield
             continue
-        if level >= QUOTA:  # Below that level, only the branch that runs is checked.
+        if level >= QUOTA:  # Old data: below that level, only the branch that runs is checked.
             check_step(each)
         if isinstance(each, Write):
             parts.append(({each.key}, []))
@@ -74,7 +74,8 @@ def _touched(operations: list[Operation], level: int) -> Work[Touched]:
             parts.append((set(), [(each.key, end_of(each.key, each.end))]))
     if not parts:
         return set(), []
-    # Only one branch of a nested transaction runs, so it cannot conflict with itself. Level 1 refuses it all the same.
+    # Only one branch of a nested transaction runs, so it cannot conflict with itself.
+    # Old data: level 1 refuses it all the same, here and in `own` below.
     if len(parts) == 1 and level >= WHOLE_TRANSACTIONS:
         return parts[0]
     return (yield from _joined(parts, level))

@@ -64,6 +64,7 @@ class CostEstimate:
     def __init__(self, space: KeySpace, level: int, deadline_ms: int = 0) -> None:
         self._space = space
         self._deadline_ms = deadline_ms
+        # Old data: below level 3, the limits are lower and are counted differently, wherever this is read.
         self._has_quota = level >= QUOTA
         self._keys_max = EXAMINED_MAX if self._has_quota else KEYS_MAX
         self._bytes_max = RETURNED_BYTES_MAX if self._has_quota else READ_BYTES_MAX
@@ -132,7 +133,7 @@ class CostEstimate:
         if page.more and not has_reached_limit:  # A transaction has no second page.
             more = "" if self._has_quota else f", which may also have more than {ranges.LOOKED_AT_MAX:,} keys"
             raise reads_too_much(self._bytes_max, more)
-        # Below level 3, a page by key may end sooner here: it also looks at the keys that are to be removed.
+        # Old data: below level 3, a page by key may end sooner here, since it also looks at keys to be removed.
         if self._has_quota or query.order != Field.KEY:
             self._pages[id(query)] = page
 

@@ -178,6 +178,7 @@ class KeySpace:
     @property
     def compacted(self) -> int:
         """The first revision that can be read."""
+        # Old data: level 0 has no history.
         return self.revision if self.history is None else self.history.compacted
 
     def size_of_key(self, key: bytes) -> int:
@@ -238,6 +239,7 @@ def encoded(entry: KeyValue) -> bytes:
     """Return an entry as the store keeps it: without the fields that older versions lack, unless it needs them."""
     if entry.lease or entry.deadline_ms:
         return with_lease_field(entry)
+    # Old data: answers and snapshots of level 0 have only these fields.
     return _encode((entry.key, entry.value, entry.create_revision, entry.mod_revision, entry.version))
 
 

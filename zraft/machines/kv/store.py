@@ -69,7 +69,7 @@ _MAP = range(0x80, 0x90)
 
 
 class _Head(msgspec.Struct, frozen=True, array_like=True):
-    """The first chunk of a snapshot below feature level 1: all of the state except the entries."""
+    """Old data: the first chunk of a snapshot below feature level 1, with all of the state except the entries."""
 
     revision: int = 0
     limits: SetLimits = _DEFAULT_LIMITS
@@ -161,7 +161,7 @@ class KeyValueStore:
         self.limits = _DEFAULT_LIMITS
         """The limits in effect, from the newest `SetLimits` command."""
         self._compacted = 0
-        """Below feature level 1: the changes up to this revision are unknown; set by `leap`."""
+        """Old data: below feature level 1, the changes up to this revision are unknown; set by `leap`."""
         self._term = 0
         """Term of the last command or election."""
         self.space = KeySpace()
@@ -210,6 +210,7 @@ class KeyValueStore:
             self.space.keep_history()
         if level >= QUOTA and not self._has_quota:
             self._has_quota = True
+            # Old data: a store from before level 3 may already exceed the quota.
             self.quota.inherited_bytes = self.quota.used_bytes
 
     # -- commands ------------------------------------------------------------------------------------------------------
@@ -225,10 +226,12 @@ class KeyValueStore:
         that it would see, and dispatch it. A command whose feature level has not begun is refused as unknown.
         """
         try:
+            # Old data: below level 6, a command has no user.
             user, command = commands.without_user(command) if at.feature_level >= USERS else (None, command)
             decoded = _decode_command(command)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise InvalidRequest(commands.UNKNOWN_COMMAND) from error
+        # Old data: below level 6, these commands are unknown.
         if type(decoded) in _TTL_COMMANDS and at.feature_level < DEADLINES:
             raise InvalidRequest(commands.UNKNOWN_COMMAND)
         deadline_ms = 0
@@ -236,10 +239,12 @@ class KeyValueStore:
             deadline_ms = _deadline(decoded.ttl_ms, at)
             decoded = decoded.write
         if at.key is not None or user is not None:
+            # Old data: below level 6, a confined sender has no keys for `once`.
             has_once = at.feature_level >= DEADLINES
             yield from confinement.check(decoded, at.key, user, self.space.leases, has_once=has_once)
         if type(decoded) is Put:
             return self._put(decoded.key, decoded.value, 0, deadline_ms)
+        # Old data: below level 7, a command still finds expired keys.
         if at.feature_level >= EXACT_DEADLINES and (live := self._live_view(at.time_ms)) is not None:
             yield from self._remove_expired(decoded, live)
         if type(decoded) is Delete:
@@ -248,9 +253,10 @@ class KeyValueStore:
             return self._compare_and_set(decoded, deadline_ms)
         if type(decoded) is Increment:
             return self._increment(decoded, at)
+        # Old data: level 0 knows none of the following but `SetLimits`, and the quota begins at level 3.
         is_known = self._has_quota if type(decoded) is SetQuota else self.space.history is not None
         if not is_known and type(decoded) is not SetLimits:
-            raise InvalidRequest(commands.UNKNOWN_COMMAND)  # As older versions do, which other nodes may still run.
+            raise InvalidRequest(commands.UNKNOWN_COMMAND)
         if isinstance(decoded, SetLimits | SetHistoryLimit | SetQuota | Sweep):
             return self._apply_own(decoded, at)
         return (yield from self._apply_newer(decoded, at, user, deadline_ms))
@@ -435,6 +441,7 @@ class KeyValueStore:
     def _compact(self, revision: int) -> None:
         history = self.space.history
         assert history is not None, "called below feature level 1"
+        # Old data: below level 3, the first revision of a new store cannot be compacted.
         is_new = self._has_quota and history.compacted == 1  # As in etcd, its first revision can be compacted.
         oldest = history.compacted if is_new else history.compacted + 1
         ranges.check_revision(self.space, revision, oldest)
@@ -464,7 +471,7 @@ class KeyValueStore:
             return (self.space.entries.get(decoded.key) if live is None else live.entry(decoded.key)) or _NOTHING
         if type(decoded) is List:
             return _encoded_page((yield from self._page(decoded, live)), live)
-        if self.space.history is None:
+        if self.space.history is None:  # Old data: level 0 knows no other query.
             raise InvalidRequest(commands.UNKNOWN_QUERY)
         if type(decoded) is Range:
             yield from ranges.check(self.space, decoded, commands.EXAMINED_MAX)
@@ -536,6 +543,7 @@ class KeyValueStore:
         history = self.space.history
         entries = list(space.entries.values())
         if history is None:
+            # Old data: a node may take a snapshot before its level has risen, here and with `_LongHead`.
             return _chunks(_Head(space.revision, self.limits, self._compacted), entries, ())
         level = QUOTA if self._has_quota else 1
         fields = (space.revision, self.limits, history.compacted, level, self._term, history.first, history.bytes_max)
@@ -563,6 +571,7 @@ class KeyValueStore:
         self.limits = head.limits
         self._compacted = head.compacted
         self._term = head.term
+        # Old data: a snapshot below level 3 has no quota, and one of level 0 no history.
         self._has_quota = head.level >= QUOTA
         self.quota.bytes_max = head.store_bytes_max
         self.quota.inherited_bytes = head.inherited_bytes

@@ -8,7 +8,6 @@ other than a nested transaction. `WHOLE_TRANSACTIONS` and `QUOTA` are the featur
 level stay, since a log is replayed at the levels at which it was written.
 """
 
-from collections import Counter
 from collections.abc import Iterator
 from operator import eq, gt, lt, ne
 from typing import Any
@@ -21,7 +20,6 @@ from zraft.machines.kv import branches, commands, ranges
 from zraft.machines.kv.commands import (
     CHANGES_MAX,
     EXAMINED_MAX,
-    READ_BYTES_MAX,
     SORTED_MAX,
     Condition,
     Field,
@@ -32,12 +30,13 @@ from zraft.machines.kv.commands import (
     Transaction,
     Write,
 )
-from zraft.machines.kv.cost_estimate import CostEstimate, check_changed, kept_by, reads_too_much
+from zraft.machines.kv.cost_estimate import CostEstimate, kept_by
 from zraft.machines.kv.keyspace import KeySpace, decode_kept
 from zraft.machines.kv.range_index import merged
 from zraft.machines.kv.ranges import RangePage, end_of
 from zraft.machines.kv.views import View
 from zraft.machines.machine import Applied
+from zraft.machines.old_data import transaction_limits
 from zraft.machines.quota import Quota
 from zraft.machines.work import Work
 
@@ -119,7 +118,7 @@ class Run:
 
     def _choose(self, transaction: Transaction) -> Work[Branch]:
         """Compare all conditions, and return what is to be done."""
-        if self._level >= WHOLE_TRANSACTIONS:
+        if self._level >= WHOLE_TRANSACTIONS:  # Old data: level 1 does not count the cost of conditions.
             for condition in transaction.conditions:
                 yield from self._cost_estimate.compare(condition.key, condition.end)
         holds = True
@@ -144,6 +143,7 @@ class Run:
             )
         end = end_of(condition.key, condition.end)
         found = self._space.keys.count(condition.key, end)
+        # Old data: below level 3, a condition has a limit of its own.
         if found > CHANGES_MAX and self._level < QUOTA:
             raise TooLarge(f"a condition on {found:,} keys; {CHANGES_MAX:,} at most")
         compare: Any = _COMPARE[condition.relation]
@@ -163,6 +163,7 @@ class Run:
 
     def _check_all(self, steps: list[Step]) -> Work[None]:
         """Refuse the transaction if one of its operations cannot be carried out, or if together they exceed a limit."""
+        # Old data: level 1 has no estimate of the whole, and levels 1 and 2 have other limits than the quota.
         for step in steps:
             yield from self._check(step)
             if self._level >= WHOLE_TRANSACTIONS:
@@ -170,9 +171,9 @@ class Run:
         if self._level >= QUOTA:
             yield from self._cost_estimate.check_room(self._quota)
         elif self._level >= WHOLE_TRANSACTIONS:
-            _check_leases(self._space, steps)
+            transaction_limits.check_leases(self._space, steps)
         else:
-            yield from _check_estimates(self._space, steps)
+            yield from transaction_limits.check_estimates(self._space, steps)
         self._cost_estimate.end()
 
     def _check(self, step: Step) -> Work[None]:
@@ -182,6 +183,7 @@ class Run:
             commands.check_entry(step.key, step.value, self._limits.key_bytes_max, self._limits.value_bytes_max)
         branches.check_step(step)
         if isinstance(step, Range):
+            # Old data: below level 3, a range may sort fewer keys.
             yield from ranges.check(space, step, EXAMINED_MAX if self._level >= QUOTA else SORTED_MAX)
         elif isinstance(step, Write):
             if (step.keep_value or step.keep_lease) and step.key not in space.entries:
@@ -255,34 +257,3 @@ def _flat(branch: Branch) -> Iterator[Step]:
             yield from _flat(step)
         else:
             yield step
-
-
-# -- the limits of earlier feature levels ------------------------------------------------------------------------------
-
-
-def _check_leases(space: KeySpace, steps: list[Step]) -> None:
-    """Raise `TooLarge` if the writes would attach more than `CHANGES_MAX` keys to a lease."""
-    leased = (step for step in steps if isinstance(step, Write) and step.lease)
-    added = Counter(step.lease for step in leased if step.key not in space.leases[step.lease].keys)
-    for lease, more in added.items():
-        if len(space.leases[lease].keys) + more > CHANGES_MAX:
-            raise TooLarge(f"lease {lease:x} has {CHANGES_MAX:,} keys, and cannot have more")
-
-
-def _check_estimates(space: KeySpace, steps: list[Step]) -> Work[None]:
-    """Check the limits as feature level 1 does: each operation against the state before the transaction."""
-    removed = (space.keys.count(step.key, end_of(step.key, step.end)) for step in steps if isinstance(step, Remove))
-    check_changed(sum(removed) + sum(isinstance(step, Write) for step in steps))
-    _check_leases(space, steps)
-    size = 0
-    for step in steps:
-        if isinstance(step, Range):
-            size += sum(map(len, (yield from ranges.read(space, step, 0)).entries))
-        elif isinstance(step, Write):
-            # A `Range` of the same transaction may read the written value.
-            size += len(step.value) if any(isinstance(each, Range) for each in steps) else 0
-            size += len(space.entries.get(step.key, b"")) if step.previous else 0
-        elif step.previous:
-            size += yield from View(space).bytes_of(step.key, end_of(step.key, step.end))
-        if size > READ_BYTES_MAX:
-            raise reads_too_much(READ_BYTES_MAX)

@@ -3,8 +3,8 @@
 1. `base`: what the user writes: `Replicated`, `command`, `query`. `calls` has their types.
 2. `reading` finds these in a class, and `checks` validates it. `typeinfo`, `annotations`, `family` and `models` inspect
    its types.
-3. `codec`: the *exact* codec, which round-trips a value or refuses it. `legacy` is the codec of older clients, logs and
-   snapshots, and `legacysharing` keeps shared objects shared in those snapshots.
+3. `codec`: the *exact* codec, which round-trips a value or refuses it. The *legacy* codec of old logs and snapshots
+   is in `zraft.machines.old_data`.
 4. `interface`: the methods of a class, and how their arguments are encoded; `answers` encodes results and exceptions.
    Clients and nodes use both.
 5. `offer`: derives the schema of a class, in the words of `names`. With `narrowing` and `defaults` it checks whether a

@@ -33,7 +33,8 @@ import msgspec
 from zraft.errors import InvalidRequest, WrongArgument
 from zraft.machines.failures import MissingZone
 from zraft.machines.machine import Applied, schema_not_enabled
-from zraft.machines.replicated import legacy, snapshots
+from zraft.machines.old_data import legacy
+from zraft.machines.replicated import snapshots
 from zraft.machines.replicated.annotations import PLAIN, copy_defaults, reset
 from zraft.machines.replicated.answers import Form, require_subclasses
 from zraft.machines.replicated.base import AT, Replicated
@@ -73,9 +74,10 @@ _SHORT.maxother = 60
 _SHOWN_MAX = 200
 """An argument with more objects than this is shown by its type: the `repr` of a record has no limit."""
 
-# How answers and snapshots are encoded. "Old" means for a client or a cluster before zraft 0.12.
+# How answers and snapshots are encoded.
 _COMMAND_RULES = Rules(is_canonical=True)
 _QUERY_RULES = Rules(names_members=True)
+# Old data: the rules for the logged calls of a client, and for a cluster, before zraft 0.12.
 _OLD_CLIENT_RULES = Rules(expanded_max=checked.ANSWER_VALUES_MAX)
 _OLD_ANSWER_RULES = Rules(is_current=False, expanded_max=checked.ANSWER_VALUES_MAX)
 _OLD_SNAPSHOT_RULES = Rules(is_current=False, expanded_max=checked.STATE_VALUES_MAX)
@@ -110,6 +112,7 @@ class Adapter:
         self.schema = self.offer.schema
         self._kind = kind
         self._shape = shape_of(kind)
+        # Old data: reads and writes the state below feature level 6.
         self._legacy = legacy.Snapshots(kind, self.offer.annotated)
         self.flat_warning = FlatWarning()
         """The places where records were flattened to dicts."""
@@ -120,9 +123,9 @@ class Adapter:
         self.has_read_time = False
         """Whether the last query has read ``self.at.time_ms``, and was not repeated by a watch."""
         self.awaits_migration = False
-        """Whether the state comes from the legacy codec, so that nodes may differ; see `zraft.machines.migration`."""
+        """Old data: whether the state comes from the legacy codec, so that nodes may differ; see `migration`."""
         self.is_exact = True
-        """Whether the exact codec is enabled, instead of the legacy codec."""
+        """Whether the exact codec is enabled. Old data: below feature level 6, the legacy codec is used instead."""
         # This sets the attributes that say what is enabled; that method describes them.
         self._enable_schema(self.schema)
         self.state: Replicated = self._first_state()
@@ -211,7 +214,7 @@ class Adapter:
             return self._raised(method, error, declared, self._rules(method, request))
         if type(result) is QueryPlace:
             result = result.plain()
-        if codec == LEGACY_CODEC:
+        if codec == LEGACY_CODEC:  # Old data: a logged request is answered in its own codec, also if it raises.
             return self._legacy_answer(method, result)
         if type(result) in PLAIN:
             try:
@@ -237,7 +240,7 @@ class Adapter:
     def _stops_for_zones(self, method: Method, request: Request) -> bool:
         """Return whether a missing time zone stops this node.
 
-        In a log of zraft 0.11 it does not: such a command was refused then, so a replay must refuse it too.
+        Old data: in a log of zraft 0.11 it does not. Such a command was refused then, so a replay must refuse it too.
         """
         return method.is_command and (self._has_graphs or request.further_uses is not None)
 
@@ -381,7 +384,7 @@ class Adapter:
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state with that of a snapshot. Fields that the snapshot lacks get their defaults."""
         data = b"".join(chunks)
-        if not snapshots.is_exact(data):
+        if not snapshots.is_exact(data):  # Old data: a snapshot below feature level 6.
             self.state = self._legacy.read(data) if data else self._first_state()
             self.awaits_migration = False
             return

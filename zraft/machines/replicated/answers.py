@@ -20,7 +20,8 @@ from typing import Any
 
 import msgspec
 
-from zraft.machines.replicated import legacy, models
+from zraft.machines.old_data import legacy
+from zraft.machines.replicated import models
 from zraft.machines.replicated.annotations import has_class, mistakes_in
 from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.reader import read

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from zraft.errors import ConfigError
-from zraft.machines.replicated import legacy
+from zraft.machines.old_data import legacy
 from zraft.machines.replicated.annotations import UNSTORABLE, mistakes_in
 from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.convert import Converter, Misfit

@@ -23,7 +23,8 @@ from msgspec import UNSET
 from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
-from zraft.machines.replicated import legacy, models
+from zraft.machines.old_data import legacy
+from zraft.machines.replicated import models
 from zraft.machines.replicated.annotations import PLAIN, UNSTORABLE, Records, has_class, is_default, records_in
 from zraft.machines.replicated.answers import Errors, Form, Raised, decode_graph, rebuilt
 from zraft.machines.replicated.base import Replicated
@@ -126,6 +127,7 @@ class Method:
             for each, annotation in self.annotations.items()
         ]
         arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True, gc=False)
+        # Old data: logs hold requests in the legacy codec.
         self._decode_arguments = legacy.decoder(arguments)
         self.decode_result = legacy.decoder(self.result_annotation)
 

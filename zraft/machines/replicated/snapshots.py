@@ -7,7 +7,7 @@ from zraft.machines.replicated.codec.table import Column, Graph, Links, Table, e
 from zraft.machines.snapshotmarks import BY_VALUE, UNCOMPARED
 
 _TREE_PREFIX = UNCOMPARED + b"\x93\x02"
-"""Begins a snapshot of zraft 0.11. The state is a list of columns, and nodes compare these bytes.
+"""Old data: begins a snapshot of zraft 0.11. The state is a list of columns, and nodes compare these bytes.
 
 In MessagePack, the last two bytes are the start of an array of three, and the codec's number 2.
 """

@@ -146,7 +146,7 @@ class OwnMachines:
         self.classes = {name: each for name, each in self._machines.items() if is_adapter(each)}
         """Those that are `Replicated` classes."""
         self.ungated = frozenset(self._machines.keys() - self.classes.keys())
-        """The machines that also work below `feature_level.OWN_MACHINES`, as in older versions.
+        """Old data: the machines that also work below `feature_level.OWN_MACHINES`, as in older versions.
 
         So they may have data before that level.
         """
@@ -243,6 +243,7 @@ class OwnMachines:
                 known = merged(known, schemas)
                 level = max(level, raised)
                 self.require(known, before)
+            # Old data: below level 5, an entry is the only sign that the log needs a user's machine.
             elif name and name not in self._mounted and level < feature_level.OWN_MACHINES:
                 raise not_mounted(name, f"entry {entry.index} of the log is for")
         for name, machine in self.classes.items():  # A field that was enabled earlier is not judged again.

@@ -11,10 +11,11 @@ from math import inf
 
 import msgspec
 
-from zraft.machines import feature_level, migration
+from zraft.machines import feature_level
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys import rights
 from zraft.machines.keys.commands import Key
+from zraft.machines.old_data import migration
 from zraft.machines.state import Machines
 from zraft.machines.work import Work
 from zraft.raft.core import Raft

@@ -1,4 +1,4 @@
-"""The leader's part in a migration: writes the state of a class into the log; see `zraft.machines.migration`.
+"""The leader's part in a migration: writes the state of a class into the log; see `zraft.machines.old_data.migration`.
 
 An attempt is a series of log entries, its *steps*. The leader proposes `Step.BEGIN`. When that entry is applied, the
 leader starts an `Export` of the class's state. It proposes each piece of the export as a `Step.PIECE`, and then
@@ -11,8 +11,8 @@ from math import inf
 import msgspec
 
 from zraft.errors import StorageError
-from zraft.machines import migration
-from zraft.machines.migration import Command, Completed, Step
+from zraft.machines.old_data import migration
+from zraft.machines.old_data.migration import Command, Completed, Step
 from zraft.machines.state import OWN_SESSION, Machines
 from zraft.machines.user.chunks import chunks_of
 from zraft.raft.core import Raft

@@ -114,7 +114,7 @@ class Rules(NamedTuple):
     """Encoding options: which formats all readers support, and whether nodes compare the bytes."""
 
     is_current: bool = True
-    """Whether to use the current format. False gives the bytes and the refusals of zraft 0.11."""
+    """Old data: whether to use the current format. False gives the bytes and the refusals of zraft 0.11."""
     expanded_max: int = 0
     """How many values a tree may expand to, for readers that may lack `Graph`; 0 if all can read graphs."""
     is_canonical: bool = False
@@ -122,7 +122,7 @@ class Rules(NamedTuple):
     names_members: bool = False
     """Whether to name the first member of a union too. A node without that union yet would write other bytes."""
     has_urls: bool = True
-    """Whether pydantic's URLs and secrets are written. False gives the refusals of zraft 0.12."""
+    """Old data: whether pydantic's URLs and secrets are written. False gives the refusals of zraft 0.12."""
 
 
 CURRENT = Rules()

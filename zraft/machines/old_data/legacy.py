@@ -10,12 +10,12 @@ from typing import Any, get_origin
 
 import msgspec
 
+from zraft.machines.old_data.legacy_sharing import Links, Sharing
 from zraft.machines.replicated.annotations import UNSTORABLE, Records, copy_defaults, without
 from zraft.machines.replicated.codec.checked import ANSWER_VALUES_MAX, STATE_VALUES_MAX, UPGRADE
 from zraft.machines.replicated.codec.convert import Converter, Misfit
 from zraft.machines.replicated.codec.shapes import Shape, shape_of
 from zraft.machines.replicated.codec.sharing import require_size
-from zraft.machines.replicated.legacysharing import Links, Sharing
 from zraft.machines.replicated.typeinfo import COLLECTIONS, fits_msgspec, plain_annotation
 from zraft.machines.snapshotmarks import UNCOMPARED
 
