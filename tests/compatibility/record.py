@@ -3,8 +3,12 @@
     python -m tests.compatibility.record            the code of this checkout
     python -m tests.compatibility.record COMMIT     that of a commit
 
-The data is that of the newest archive, after the release has opened it, written to it and saved a snapshot. So each
-archive holds files of all versions before it, as the directories of an old cluster do.
+It records the data in three ways:
+
+* ``data-VERSION.tar.xz`` is the newest such archive, after the release has opened it, written to it and saved a
+  snapshot. So it holds files of all versions before it, as the directories of an old cluster do.
+* ``full-VERSION.tar.xz`` has all kinds of data that the release can store; see `record_full.py`.
+* ``replays.json`` gets the checksums of the release's feature level, if that is new; see `replays.py`.
 """
 
 import argparse
@@ -16,16 +20,14 @@ import tarfile
 from pathlib import Path
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
+from tests.compatibility.archives import HERE, version_of
 from tests.compatibility.interface_record import RECORD, extend
+from tests.compatibility.record_full import record_full
 from tests.compatibility.released_versions import unpack, unpack_data
+from tests.compatibility.replays import record_replay
 from tests.support.sandbox import ROOT
 
-HERE = Path(__file__).parent
 KEPT = ("cluster.yaml", "backup.snap", "data")
-
-
-def version_of(archive: Path) -> tuple[int, ...]:
-    return tuple(map(int, archive.name.removeprefix("data-").removesuffix(".tar.xz").split(".")))
 
 
 def record_data(cluster: Cluster, before: Path, archive: Path) -> None:
@@ -58,6 +60,8 @@ def main() -> None:
             older = [each for each in HERE.glob("data-*.tar.xz") if version_of(each) < version_of(archive)]
             record_data(cluster, max(older, key=version_of), archive)
             print(f"wrote {archive}")
+        record_full(code)
+        record_replay(code)
 
 
 if __name__ == "__main__":

@@ -2,18 +2,16 @@
 
 import json
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.compatibility.record import version_of
+from tests.compatibility.archives import HERE, version_of
 from tests.compatibility.released_versions import unpack_data
 from zraft import config
 from zraft.cluster import recovery
 from zraft.machines.kv.commands import decode_entry
 
-HERE = Path(__file__).parent
 RELEASED = sorted(HERE.glob("data-*.tar.xz"), key=version_of)
 """Each holds the run directory of a stopped cluster of three nodes, and a snapshot file of it. `record.py` makes them."""
 
