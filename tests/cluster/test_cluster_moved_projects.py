@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster_rig import Cluster
-from tests.compatibility.released_versions import V0_14, V0_15, unpack
+from tests.compatibility import archives
 from tests.support.awaiting import eventually
 from tests.support.executables import write_script
 from zraft import config
@@ -189,17 +189,21 @@ def test_refused_start_leaves_the_file_without_any_of_its_flags(place):
 
 
 @pytest.mark.processes
-@pytest.mark.parametrize("commit", [V0_14, V0_15, None])
-def test_real_job_stays_in_the_project_when_its_run_directory_moves(clusters: Cluster, commit):
+@pytest.mark.parametrize("version", ["0.14", "0.15", "now"])
+def test_real_job_stays_in_the_project_when_its_run_directory_moves(clusters: Cluster, version):
     project = new_project(clusters.place)
-    old = {"PYTHONPATH": str(unpack(commit, clusters.place / "code"))} if commit else {}
     clusters.place, places = project, clusters.place / "places"
-    clusters.run("cluster", "up", "--nodes", "1", "--detach", "--leader-script", "sh job.sh", **old)
-    eventually("the job runs", places.exists)
-    clusters.run("cluster", "down")
-    assert (project / ".zraft/project.json").exists() == (commit is None)
-    assert ('cwd: ".."' in (project / ".zraft/cluster.yaml").read_text()) == (commit != V0_14)
+    if version == "now":
+        clusters.run("cluster", "up", "--nodes", "1", "--detach", "--leader-script", "sh job.sh")
+        eventually("the job runs", places.exists)
+        clusters.run("cluster", "down")
+        places.unlink()
+    else:
+        archives.unpack_project(archives.HERE / f"saved-command-{version}.0.tar.xz", project)
+    assert (project / ".zraft/project.json").exists() == (version == "now")
+    assert ('cwd: ".."' in (project / ".zraft/cluster.yaml").read_text()) == (version != "0.14")
     move_run_directory(project, "linked", "zraft")
     clusters.run("cluster", "up", "--detach", "--wait")
+    eventually("the job runs", places.exists)
     clusters.run("cluster", "down")
-    assert places.read_text().split() == [str(project)] * 2
+    assert places.read_text().split() == [str(project)]

@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from tests.cluster.cluster_rig import Cluster
-from tests.compatibility.released_versions import V0_11, old_cluster
+from tests.compatibility import archives
 from tests.support.awaiting import eventually
 from tests.support.executables import write_script
 from tests.support.ports import free_port, free_ports_in_a_row
@@ -277,17 +277,12 @@ def test_recovery_by_root_keeps_the_owner(clusters: Cluster) -> None:
     assert {(each.stat().st_uid, each.stat().st_gid) for each in clusters.directory.rglob("*")} == {(4321, 4322)}
 
 
-def test_run_directory_of_the_last_release_keeps_scripts_and_settings() -> None:
-    with old_cluster("zo", V0_11, 1) as (clusters, _):
-        file, led = clusters.directory / "cluster.yaml", clusters.place / "led"
-        eventually("the script runs", led.exists)
-        file.write_text(text := file.read_text() + "limits: {key_bytes_max: 9}  # mine\n")
-        clusters.environment["PYTHONPATH"] = str(ROOT)
-        assert "older zraft" in clusters.run("cluster", "restart").stdout
-        clusters.control_line("down")
-        led.unlink()
-        up(clusters)
-        eventually("the script runs again", led.exists)
-        settings = running(clusters)
-        assert (settings["limits.key_bytes_max"]["value"], file.read_text()) == (9, text)
-        assert settings["hooks.follower.run"]["value"] == [str(ROOT / "scripts/follower.sh")]
+def test_run_directory_of_0_11_keeps_scripts_and_settings(clusters: Cluster) -> None:
+    archives.unpack_project(archives.HERE / "full-0.11.0.tar.xz", clusters.place)
+    file = clusters.directory / "cluster.yaml"
+    file.write_text(text := file.read_text() + "limits: {key_bytes_max: 9}  # mine\n")
+    up(clusters, nodes=3)
+    eventually("the script runs", (clusters.place / "ran").exists)
+    settings = running(clusters)
+    assert (settings["limits.key_bytes_max"]["value"], file.read_text()) == (9, text)
+    assert settings["hooks.follower.run"]["value"] == [str(ROOT / "scripts/follower.sh")]

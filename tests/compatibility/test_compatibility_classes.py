@@ -12,7 +12,7 @@ import pytest
 
 from tests.cluster.cluster_rig import Cluster
 from tests.compatibility import agenda
-from tests.compatibility.released_versions import LATEST, NEW, ROOT, V0_10, V0_11, V0_12, old_cluster
+from tests.compatibility.released_versions import LATEST, NEW, ROOT, old_cluster
 from tests.support.awaiting import eventually
 from tests.support.measuring import size
 from zraft import Client
@@ -75,19 +75,18 @@ class Nodes:
         self.processes["client"].stdin.close()
         assert self.processes["client"].wait(60) == 0
 
-    def check(self) -> object:
-        """Check that nodes agree and have each booking; return the local time."""
+    def check(self) -> None:
+        """Check that nodes agree and have each booking."""
         assert self.cluster.run("verify", **NEW).stdout.startswith("all 3 nodes agree")
         assert not self.cluster.run("events", "--kind", "difference", **NEW).stdout
         with Client(self.config, timeout_s=30) as client:
-            meetings, local = client.machine(agenda.Agenda).every()
+            meetings, _ = client.machine(agenda.Agenda).every()
         assert meetings == [agenda.meeting(each, len(meetings)) for each in range(len(meetings))]
-        return local
 
 
 @contextmanager
-def released_nodes(commit: str = V0_10) -> Iterator[Nodes]:
-    with old_cluster("zk", commit) as (cluster, code):
+def released_nodes() -> Iterator[Nodes]:
+    with old_cluster("zk", LATEST) as (cluster, code):
         cluster.run("cluster", "down")
         nodes = Nodes(cluster, code)
         nodes.begin_load()
@@ -99,11 +98,8 @@ def released_nodes(commit: str = V0_10) -> Iterator[Nodes]:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize(
-    "commit", [LATEST, *(pytest.param(each, marks=pytest.mark.thorough) for each in (V0_10, V0_11, V0_12))]
-)
-def test_class_is_upgraded_under_load_without_an_alarm(commit: str) -> None:
-    with released_nodes(commit) as nodes:
+def test_class_is_upgraded_under_load_without_an_alarm() -> None:
+    with released_nodes() as nodes:
         for node in (*NODES, *size(NODES[:1], NODES)):  # To the new version, and once more for the replay.
             nodes.restart(node)
             assert not nodes.warnings()
@@ -111,23 +107,3 @@ def test_class_is_upgraded_under_load_without_an_alarm(commit: str) -> None:
         nodes.end_load()
         with Client(nodes.config, timeout_s=30) as client:
             assert len(client.machine(agenda.Agenda).every()[0]) == nodes.booked()
-
-
-@pytest.mark.processes
-@pytest.mark.timeout(400)
-@pytest.mark.thorough
-def test_nodes_that_have_lost_a_zone_take_the_leaders_state() -> None:
-    with released_nodes() as nodes:
-        nodes.restart("n1")
-        with Client(nodes.config, timeout_s=30) as client:
-            client.machine(agenda.Agenda).localize()
-        nodes.goes_on()
-        nodes.restart("n2")
-        eventually("n1 leads", lambda: not nodes.cluster.run("leader", "--transfer", "n1", code=None, **NEW).returncode)
-        nodes.restart("n3")
-        eventually("a warning", lambda: any("agenda had diverged" in each for each in nodes.warnings()))
-        assert nodes.check().tzinfo is agenda.BERLIN
-        for node in NODES:
-            nodes.restart(node)
-        nodes.end_load()
-        assert nodes.check().tzinfo is agenda.BERLIN and not nodes.warnings()

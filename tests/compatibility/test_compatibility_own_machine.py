@@ -1,18 +1,20 @@
-"""Logs and snapshots that a released version wrote for a class with four methods open whole."""
+"""Logs and snapshots that the last release wrote for a class with four methods open whole.
+
+`test_compatibility_full.py` opens those of the releases before it.
+"""
 
 import json
 
 import pytest
 
-from tests.compatibility.released_versions import LATEST, NEW, V0_3, V0_8, mount_tally, old_cluster
+from tests.compatibility.released_versions import LATEST, NEW, mount_tally, old_cluster
 from tests.support.awaiting import eventually
 from zraft import Client, InvalidRequest, MachineFailed
 
 
 @pytest.mark.processes
-@pytest.mark.parametrize("commit", [LATEST, *(pytest.param(each, marks=pytest.mark.thorough) for each in (V0_3, V0_8))])
-def test_data_of_a_class_with_four_methods_opens(commit: str) -> None:
-    with old_cluster("zo", commit) as (cluster, _):
+def test_data_of_a_class_with_four_methods_opens() -> None:
+    with old_cluster("zo", LATEST) as (cluster, _):
         cluster.run("cluster", "down")
         mount_tally(cluster)
         cluster.run("cluster", "up", "--detach")
@@ -32,7 +34,7 @@ def test_data_of_a_class_with_four_methods_opens(commit: str) -> None:
         cluster.run("cluster", "down")
 
         cluster.environment |= NEW
-        for times in (2, 3):  # The second start replays the entry with which the machine has come into force.
+        for times in (2, 3):  # The second start replays what the first has added to the log.
             cluster.run("cluster", "up", "--detach")
             cluster.remember()
             with Client(config, timeout_s=30) as client:
