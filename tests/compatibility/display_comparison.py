@@ -28,7 +28,7 @@ def copy_code(version: str, place: Path) -> None:
         for name in ("zraft", "scripts", "config", "tests"):
             shutil.copytree(Path(version, name), place / name, symlinks=True)
     else:
-        unpack(version, place, "tests", runs_commands=False)
+        unpack(version, place, "tests")
     for file in _HERE.glob("display_*"):
         shutil.copy(file, place / "tests/compatibility")
 

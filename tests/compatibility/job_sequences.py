@@ -41,7 +41,7 @@ _IN_NETWORK = ["unshare", "--net", "sh", "-ec", _NETWORK, "sh"]
 def copy_code(version: str, place: Path) -> None:
     """Put the code of a working tree or a commit into `place`."""
     if not Path(version, "zraft").is_dir():
-        unpack(version, place, runs_commands=False)
+        unpack(version, place)
         return
     for name in ("zraft", "scripts", "config"):
         shutil.copytree(Path(version, name), place / name, symlinks=True)

@@ -20,7 +20,7 @@ NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 
 
-def unpack(commit: str, place: Path, *more: str, runs_commands: bool = True) -> Path:
+def unpack(commit: str, place: Path, *more: str) -> Path:
     """Put the package of a commit into `place`, with its scripts, its configuration and `more` paths.
 
     Skip the test in a copy without history. Continuous integration sets ZRAFT_NEEDS_HISTORY, and fails instead.

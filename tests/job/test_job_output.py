@@ -67,7 +67,7 @@ def test_full_memory_needs_no_note_if_it_has_the_wanted_lines():
     assert list(notes(Output({"a": full}, []), full[-3:], wants_more=False)) == []
 
 
-def test_busy_store_displaces_no_line_and_an_older_node_gets_a_note():
+def test_busy_store_displaces_no_line_and_a_full_memory_gets_a_note():
     node = Publisher("zraft", "a", 1, lambda: 1, lambda event: None)
     node.publish(HookEvent(**whole("hook", {"state": "output", "line": "hello"})))
     for index in range(RECENT_MAX):

@@ -219,7 +219,9 @@ def test_new_client_is_refused_only_what_the_legacy_codec_would_change() -> None
     assert cluster.do(Diary, "note", NINE.astimezone(UTC)) == 2
     assert cluster.do(Diary, "echo", [1, "a"], Note("a")) == [1, "a"]
     for arguments in (("note", NINE), ("echo", (1, 2))):
-        with pytest.raises(InvalidRequest, match="zraft 0.11 .* not enabled: it is missing on n3; upgrade zraft there"):
+        with pytest.raises(
+            InvalidRequest, match="zraft 0.11 .* not enabled: it is missing on n3; restart with the new class there"
+        ):
             cluster.do(Diary, *arguments)
     cluster.upgrade("n3")
     assert cluster.do(Diary, "echo", (1, 2)) == (1, 2)

@@ -11,7 +11,7 @@ import pytest
 
 from zraft.client import watches
 from zraft.client.leases import Renewals
-from zraft.client.locks import Place
+from zraft.client.locks import QueueEntry
 from zraft.client.transactions import Nested, Put
 from zraft.machines.kv import changes, commands
 from zraft.machines.kv.commands import Found, WatchRest
@@ -47,18 +47,18 @@ def test_proclaim_without_the_lease(monkeypatch: Patch) -> None:
 
 
 def test_holder_that_does_not_watch_its_key(monkeypatch: Patch) -> None:
-    monkeypatch.setattr(Place, "_look_at_own_key", lambda self: None)
+    monkeypatch.setattr(QueueEntry, "_look_at_own_key", lambda self: None)
     assert "its key went" in violation()
 
 
 def test_new_key_taken_for_the_own_one(monkeypatch: Patch) -> None:
-    def found_own_key(self: Place, found: Found | None) -> None:
+    def found_own_key(self: QueueEntry, found: Found | None) -> None:
         if found is not None and found.entries:
             self._watch_own_key(found.revision + 1)
         else:
             self.lease.lose()
 
-    monkeypatch.setattr(Place, "_found_own_key", found_own_key)
+    monkeypatch.setattr(QueueEntry, "_found_own_key", found_own_key)
     monkeypatch.setattr(lock_client, "FAULT_SHARE", 0.8)
     monkeypatch.setattr(lock_client, "EVICTION_SHARE", 0.8)
     assert "its key went" in violation(pause=20_000.0)

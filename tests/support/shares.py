@@ -14,6 +14,7 @@ CORE_FILES = {
     "promises/test_promises_writes.py": "durability under SIGKILL",
     "compatibility/test_compatibility_interface.py": "the released interface",
     "compatibility/test_compatibility_data.py": "the released data",
+    "compatibility/test_compatibility_full.py": "the released data",
     "compatibility/test_compatibility_installation.py": "the upgrade from the last release",
     "compatibility/test_compatibility_rolling.py": "the upgrade from the last release",
     "project/test_workshop.py": "that core and shares leave no test out",

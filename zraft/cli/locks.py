@@ -36,7 +36,7 @@ def locks(
 
     The rows of a name are in queue order. Elections are listed too, with their values; singletons, semaphores and
     onces with their kind, and since when they hold or wait. LEFT is the time after
-    which a program that has vanished leaves the queue. Older clients, and those of etcd, tell neither host nor process.
+    which a program that has vanished leaves the queue. Clients of etcd tell neither host nor process.
     """
     if name == "":
         raise ConfigError("NAME: is empty; leave it out to see all locks")

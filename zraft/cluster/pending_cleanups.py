@@ -5,7 +5,7 @@ is *pending*, and the node records it as a `Debt`.
 
 A node reports its pending cleanups only while it runs and is a member, so the command that stops or removes it must
 tell the user. For a node that has exited, the command reads the recorded runs of its hooks, as the node does at its
-next start. That needs nothing from the supervisor, which may run an older version.
+next start. That needs nothing from the supervisor, which may run the previous release.
 
 A `Report` is the settings of a node, and `status.condition` is what it says about its job. There, `is_holder` means
 that it has started the job and not given it up, and `owes_cleanup` that a cleanup is pending.

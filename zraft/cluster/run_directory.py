@@ -174,7 +174,7 @@ class RunDirectory:
             # Generate the file again, without and with the hooks of `edit`, and compare it with what is there.
             texts = (_configuration(names, found.cluster.id or "", each, self.file) for each in (JobEdit(), edit))
             text = read_text(self.file, "the configuration")
-            # Up to 0.18, the first comment named another place for the reference.
+            # Old data: up to 0.18, the first comment named another place for the reference.
             text = text.replace("config/cluster.yaml of zraft explains", "`zraft help configuration` explains", 1)
             return text in (machines.written_in_new(self.file, each) for each in texts)
         except ConfigError:  # Only an edit makes it invalid.

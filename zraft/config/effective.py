@@ -76,9 +76,9 @@ class Report(msgspec.Struct, frozen=True):
     path_checksum: int | None = None
     """A checksum of the job's saved PATH when the node started; None if that is unknown."""
     release: str | None = None
-    """The name of the directory to which the job's link points; None without a link, and from a version up to 0.16."""
+    """The name of the directory to which the job's link points; None without a link."""
     debts_at_start: tuple[dict[str, Any], ...] = ()
-    """The cleanups that earlier processes have left pending, as `zraft.hooks.deciding.debts.Debt`; empty up to 0.17."""
+    """The cleanups that earlier processes have left pending, as `zraft.hooks.deciding.debts.Debt`."""
 
 
 def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting]:

@@ -102,7 +102,7 @@ def find_home(real: Path, named: Path) -> tuple[Path | None, ProjectRecord | Non
     """
     if (record := ProjectRecord.read(real)) is not None:
         return record.locate(real, named), record
-    # Version 0.15 has kept no record, but the lock file tells where its last supervisor was started.
+    # Old data: 0.15 has kept no record, but the lock file tells where its last supervisor was started.
     started_in = _last_start(real)
     if started_in is not None and started_in != real:
         record = ProjectRecord.of(started_in, started_in.parent)

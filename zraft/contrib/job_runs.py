@@ -32,7 +32,7 @@ _AT_START = timedelta(seconds=10)
 
 
 class LastRun(msgspec.Struct):
-    """The record of a job. Version 0.12 writes neither `store` nor `arguments`."""
+    """The record of a job. Old data: those of 0.12 have neither `store` nor `arguments`."""
 
     at: datetime
     """The scheduled time of the last run."""
@@ -104,7 +104,7 @@ class Records:
         return key_for(self._client, self._prefix, name)
 
     def load(self) -> dict[bytes, KeyValue]:
-        """Return all entries, and give a TTL to those that version 0.12 has left without one."""
+        """Return all entries. Old data: those that 0.12 has left without a TTL get one."""
         kv = self._client.kv
         ttl_s = UNLIMITED_GRACE_S + KEPT_S
         entries = kv.list(self._prefix)

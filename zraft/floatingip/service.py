@@ -81,7 +81,7 @@ class Service:
         self._has_own_group = self._signal_to is not SignalTo.ALL or "stop_signal" in stop
         """Whether the command has a process group of its own, so that only this program signals it."""
         self._daemon_within_ms: int | None = self._setting.get("daemon_within_ms")
-        """How soon a service must exit to count as a daemon's start; None in other modes, and under version 0.15."""
+        """How soon a service must exit to count as a daemon's start; None in other modes."""
         self._keeper = int(status_fields(os.getsid(0)).get("PPid", 0)) if "ZRAFT_HOOK_API" in os.environ else None
         """The pid of the keeper; None outside a hook. A hook leads its own session, and its parent is the keeper."""
 

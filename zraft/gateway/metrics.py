@@ -4,11 +4,11 @@ Names that begin with ``etcd_``, ``grpc_`` and ``process_`` are those of etcd, s
 Each means for zraft what it means there. Names of etcd without a counterpart in zraft are left out.
 All other names begin with ``zraft_``.
 
-A node that does not answer has ``zraft_up`` 0. A node of an older version has only the metrics that its status gives.
+A node that does not answer has ``zraft_up`` 0.
 
 Terms that the metrics use:
 
-* The *script lease* is the right to run the job. The status has it under the released name ``office``.
+* The *script lease* is the right to run the job. The status has it under the name ``office``.
 * A node *stays out* if it takes no part in its cluster, because the cluster was recovered and went on without it.
 * A *difference* is a state machine whose copies have diverged between nodes.
 * A *turn* is one round of a node's event loop.

@@ -48,7 +48,7 @@ class PreVote(msgspec.Struct, frozen=True, array_like=True):
 
 
 REMOVED = "it is no member any more"
-"""The code in `PreVoteResponse.reason` for a removed node. Older peers send and expect these bytes: never reword it."""
+"""The code in `PreVoteResponse.reason` for a removed node. Peers compare these bytes, so never reword it."""
 
 
 class PreVoteResponse(msgspec.Struct, frozen=True, array_like=True):

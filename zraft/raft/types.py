@@ -31,11 +31,11 @@ class Schema(msgspec.Struct, frozen=True, array_like=True):
     ``Record.field`` is a field of a class within it.
     """
     details: tuple[str, ...] = ()
-    """Further names, such as its subclasses. Nodes before version 0.11 would report them as a change of the class."""
+    """Further names, such as its subclasses. Old data: they are apart, since schemas before 0.11 lack them."""
     annotations: bytes = b""
     """The types that the class's annotations accept; see `machines.replicated.narrowing`."""
     extras: tuple[str, ...] = ()
-    """Further names, which nodes before version 0.12 would report so."""
+    """Further names. Old data: schemas before 0.12 lack these."""
 
     @property
     def all_names(self) -> frozenset[str]:
@@ -70,7 +70,7 @@ class EntryKind(IntEnum):
     MEMBERSHIP = 3
     """A `Membership`; a node uses it as soon as it is in that node's log (paper §6)."""
     OFFICE = 4
-    """The released name of `SCRIPT_LEASE`, which ``zraft log show --json`` prints."""
+    """The name of `SCRIPT_LEASE` in ``zraft log show --json``."""
     SCRIPT_LEASE = OFFICE
     """A change of the script lease; see `wire.scriptlease`. The core does not read it."""
     TICK = 5
@@ -168,7 +168,7 @@ class Membership(msgspec.Struct, frozen=True):
     """Addresses of nodes that have joined or moved; those of the others are in the configuration that the cluster began
     with."""
     http: dict[NodeId, str] | msgspec.UnsetType = msgspec.UNSET
-    """URLs of the gateways of these nodes. It is left out if there are none, since older versions do not know it."""
+    """URLs of the gateways of these nodes. It is left out if there are none."""
     barred: tuple[NodeId, ...] | msgspec.UnsetType = msgspec.UNSET
     """Nodes that a request has removed, and that must not join by themselves; the oldest first.
 

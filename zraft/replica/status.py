@@ -95,7 +95,7 @@ class StatusReporter(msgspec.Struct):
             log=log_text.recent_entries(raft.log, log, until, self.options.describers_for(with_values=with_values)),
             members=self.options.addresses.shown(raft.memberships.current),
             former=self.options.addresses.former(raft.memberships.current),
-            office=self.scripts.view(clock.now_ms()),  # The released name of the script lease.
+            office=self.scripts.view(clock.now_ms()),  # The script lease.
             role_s=round((clock.now_ms() - self.role_since) / 1_000, 1),
             script=script,
             has_script=scheduler.settings.has_script,

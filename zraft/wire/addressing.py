@@ -3,7 +3,7 @@
 An address is only a hint. Containers come back at each other's addresses, and name servers give old ones. So a
 connection that is meant for one node names it in its handshake (`sockets.addressed_to`), and each message names its
 sender in its header. A node refuses what is meant for another (`replica.membership.addressee`). A client refuses a
-reply from another node than the one that it has asked, since nodes of older versions answer in any case. Either way,
+reply from another node than the one that it has asked. Either way,
 the connection is then made again.
 """
 
@@ -91,7 +91,7 @@ def boot_id_towards(peer: NodeId, boot_id: int) -> int:
 
     The routing id of a connection contains the boot id, and a new connection replaces an old one with the same routing
     id. With one boot id for all peers, a connection for n2 that reaches n3 would displace the one that is meant for n3.
-    The format that older nodes expect has no other place for the peer's name.
+    The header has no other place for the peer's name.
 
     A boot id is the random number that identifies one run of a process.
     """

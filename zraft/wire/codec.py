@@ -9,7 +9,7 @@ Every message on every socket, except events, is ``[header, body]``, or ``[heade
 All integers are big-endian. The CRC-32 covers the header without the CRC itself, and then every other frame. Before
 anything is decoded, these are checked: CRC, magic, version, cluster, number of frames and total size.
 
-A recovered cluster marks messages with its generation (`generations`), in ways that older versions refuse too:
+A recovered cluster marks messages with its generation (`generations`):
 
 * Between nodes, the header has version 2, and ``time u64 | id u64`` of the generation before the source. A `Notice`
   proves itself and a `Presence` is meant for other generations, so these two keep version 1.

@@ -61,10 +61,7 @@ class Difference(msgspec.Struct, frozen=True):
 
 
 class DigestOrder(msgspec.Struct, frozen=True, array_like=True):
-    """The data of a TICK entry at which each node makes digests of its state.
-
-    Older versions ignore the data of a TICK.
-    """
+    """The data of a TICK entry at which each node makes digests of its state."""
 
     within_ms: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
     """How long the leader waits for the digests."""
@@ -124,10 +121,7 @@ class Report(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     is_fresh: bool
     """Whether the node has started, or got a snapshot, since its last report."""
     used: tuple[str, ...] = ()
-    """The users' machines that the node has used since their states were last compared.
-
-    Older versions lack this field, and ignore it.
-    """
+    """The users' machines that the node has used since their states were last compared."""
 
 
 class Verification(msgspec.Struct, frozen=True):

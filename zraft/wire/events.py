@@ -69,10 +69,7 @@ class EarlierLine(msgspec.Struct, frozen=True, array_like=True):
 
 
 class EarlierOutput(msgspec.Struct, frozen=True):
-    """The last lines that the user's hooks have printed before the node's process started, oldest first.
-
-    Nodes up to 0.17 answer with an empty page of events, which reads as the defaults.
-    """
+    """The last lines that the user's hooks have printed before the node's process started, oldest first."""
 
     lines: list[EarlierLine] = []
     is_whole: bool = False

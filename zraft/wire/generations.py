@@ -97,7 +97,7 @@ class Side(msgspec.Struct, frozen=True):
     """The leader, if the node hears one: then the side *serves*."""
     members: tuple[NodeId, ...]
     disk_ids: tuple[str, ...] = ()
-    """The data directories of its present and former members; empty for a version up to 0.11."""
+    """The data directories of its present and former members."""
     commit_index: Index = 0
     """0 if unknown."""
     last_write_index: Index = 0
@@ -107,11 +107,11 @@ class Side(msgspec.Struct, frozen=True):
     has_joined_hosts: bool = False
     """Whether its nodes are added by ``zraft join``."""
     term: Term = 0
-    """0 from a version up to 0.17."""
+    """The term of its leader. Old data: 0 in generation files up to 0.17."""
 
     def is_fork_of(self, other: "Side") -> bool:
         """Return whether two sides have different leaders in one term of one generation."""
-        is_same_term = self.term == other.term and self.term != 0  # Older versions report no term.
+        is_same_term = self.term == other.term and self.term != 0
         return self.generation == other.generation and is_same_term and self.leader != other.leader
 
     def is_related(self, disk_ids: Iterable[str]) -> bool:

@@ -112,7 +112,7 @@ class SessionChange(msgspec.Struct, frozen=True, array_like=True, gc=False, forb
 
 
 class OwnedSessionChange(SessionChange, frozen=True):
-    """The same from feature level 4 on, if a key opens the session. Older versions would refuse the field."""
+    """The same from feature level 4 on, if a key opens the session."""
 
     owner: str = ""
     """The public key that alone may use the session; empty if the secret has opened it."""
@@ -272,7 +272,7 @@ class HooksRestart(msgspec.Struct, frozen=True, array_like=True):
     id: int
     term: Index = 0
     allows_new_term: bool = False
-    """Whether the caller can follow a `PairRestart`. A command up to version 0.18 cannot."""
+    """Always true. Otherwise a node of 0.21 refuses to restart a pair of hooks."""
 
 
 class RecentEvents(msgspec.Struct, frozen=True, array_like=True):
@@ -281,7 +281,7 @@ class RecentEvents(msgspec.Struct, frozen=True, array_like=True):
     id: int
     count: int
     only_hooks: bool = False
-    """Asks for `hook` events, which others do not displace, and the periodic ones. Nodes up to 0.16 ignore it."""
+    """Asks for `hook` events, which others do not displace, and the periodic ones."""
 
 
 class PastEvents(msgspec.Struct, frozen=True, array_like=True):
@@ -315,7 +315,7 @@ class BackupRequest(msgspec.Struct, frozen=True, array_like=True):
     source: Annotated[int, msgspec.Meta(ge=0, le=1)] = 0
     """A `From`: the state of the leader, or of the node that gets the request."""
     is_stale: bool = False
-    """Whether the node saves its own state without asking a leader. A version up to 0.11 asks all the same."""
+    """Whether the node saves its own state without asking a leader."""
 
 
 class LinkFaults(msgspec.Struct, frozen=True, array_like=True):
@@ -330,10 +330,7 @@ class LinkFaults(msgspec.Struct, frozen=True, array_like=True):
 
 
 class CountersRequest(msgspec.Struct, frozen=True, array_like=True):
-    """Asks for what the node has counted about itself; the result is a `counters.Counters` as a map.
-
-    A node of version 0.1.0 does not answer it.
-    """
+    """Asks for what the node has counted about itself; the result is a `counters.Counters` as a map."""
 
     id: int
 
@@ -392,7 +389,7 @@ class Answer(IntEnum):
     DEFERRED = 2
     """The request had taken enough time or room before this one, which was not carried out; send it again."""
 
-    # Refusals with a code (`REFUSALS`), for commands from feature level 3 on. Older clients take them for INVALID.
+    # Refusals with a code (`REFUSALS`), for commands from feature level 3 on.
     COMPACTED = 3
     """The reason ends with the oldest revision that is known."""
     FUTURE_REVISION = 4
@@ -451,7 +448,7 @@ class Reply(msgspec.Struct, frozen=True, array_like=True):
     message: str = ""
     """The reason, as text. If the request is done, a warning, such as that of a split brain."""
     header: Header | None = None
-    """With the answers to commands and queries; None from a version before 0.6.0."""
+    """With the answers to commands and queries; otherwise None."""
     generation: Generation | None = None
     """The node's generation, once that has served; None if the cluster was never recovered."""
 
@@ -485,7 +482,7 @@ LAST_RESORT_OF_REPLICAS = 'if a majority is lost for good, see "Lost data" in zr
 
 
 def lost_data_warning(node: NodeId) -> str:
-    """Return a leader's warning on a member in `Status.lost_data`. Releases send this text, so it must stay."""
+    """Return a leader's warning on a member in `Status.lost_data`."""
     return f"{node} has lost its data: zraft member replace {node}"
 
 
@@ -556,13 +553,13 @@ class Status(msgspec.Struct, frozen=True):
     office: LeaseView | None = None
     """The script lease; None if no node has ever requested it."""
     version: str = ""
-    """Its version of zraft; empty from 0.1.0."""
+    """Its version of zraft."""
     python: str = ""
     """Its version of Python."""
     feature_level: int = 0
     """The newest feature level that it knows. The cluster can use what all its members know."""
     role_s: float = 0.0
-    """How long it has had its role; 0 from version 0.1.0."""
+    """How long it has had its role."""
     cut_off_from: list[NodeId] = []
     """Nodes to or from which messages are dropped for a test."""
     script: ScriptRun | None = None
@@ -572,13 +569,13 @@ class Status(msgspec.Struct, frozen=True):
     mistaken_for: list[NodeId] = []
     """Nodes whose messages have arrived here lately, from other nodes."""
     differences: list[Difference] | None = None
-    """The machines in which it differs from other nodes; None from a version before 0.4.0, which does not compare."""
+    """The machines in which it differs from other nodes."""
     lost_data: list[NodeId] = []
     """On a leader: the members that have come back without their data. They do not count for a majority."""
     store_bytes: int | None = None
-    """What keys, leases and the catalog count for the quota; None from a version before 0.6.0."""
+    """What keys, leases and the catalog count for the quota."""
     store_bytes_max: int | None = None
-    """The quota in effect; None until all nodes run 0.6.0 or later."""
+    """The quota in effect; None until the cluster has feature level 3."""
     secrets: list[str] = []
     """The fingerprints of the secrets that it accepts, first the one with which it listens; empty in plain text."""
     machines: dict[str, MachineView] = {}
@@ -589,7 +586,7 @@ class Status(msgspec.Struct, frozen=True):
     Not part of ``zraft status --json``.
     """
     voters: list[NodeId] = []
-    """The voters of the node's current membership; empty up to version 0.10, and while the node waits to be added."""
+    """The voters of the node's current membership; empty while the node waits to be added."""
     outgoing: list[NodeId] = []
     """The voters before a change of membership that is not complete."""
     hindered: dict[NodeId, str] = {}
@@ -600,27 +597,27 @@ class Status(msgspec.Struct, frozen=True):
     conflicts: list[str] = []
     """Address conflicts between nodes, each a short sentence with the fix. They are among the `warnings` too."""
     host: str = ""
-    """The name of its host, container or pod; empty from a version up to 0.10."""
+    """The name of its host, container or pod."""
     hosts: dict[NodeId, str] = {}
     """On a replica that is found by DNS: the host that each replica had when it last answered."""
     has_script: bool | None = None
-    """Whether it has a leader hook other than the bundled one; None from a version up to 0.10."""
+    """Whether it has a leader hook other than the bundled one."""
     side: Side | None = None
-    """Its generation, as it sees that; None from a version up to 0.11."""
+    """Its generation, as it sees that."""
     rivals: list[Side] = []
     """The related generations that serve, other than its own."""
     stays_out: str = ""
     """Why it takes no part, with the fix; empty if it does. This is among the `warnings` too."""
     settings: dict[str, Any] | None = None
-    """A `config.effective.Report` as a map, if that was requested and permitted; None from a version up to 0.11."""
+    """A `config.effective.Report` as a map, if that was requested and permitted."""
     condition: Condition | None = None
-    """What decides whether it may run the job; None from a version up to 0.12."""
+    """What decides whether it may run the job."""
     drained: tuple[NodeId, ...] = ()
     """The drained members, according to its log."""
     is_cleaning: bool = False
     """Whether its follower or stop hook runs, or waits to run."""
     host_loss: HostLoss | None = None
-    """How long the job pauses if its host is lost; None without a job of the user, and from a version up to 0.12."""
+    """How long the job pauses if its host is lost; None without a job of the user."""
     sync_ms: int = 0
     """The duration of its slowest sync in the last ten seconds, including one in progress."""
     fails_back: bool = True
@@ -630,19 +627,19 @@ class Status(msgspec.Struct, frozen=True):
     unconnected: list[NodeId] = []
     """The members to which it has had no TCP connection for some seconds."""
     floating_ips: list[FloatingIpView] | None = None
-    """The node's floating IPs; None from a version up to 0.13."""
+    """The node's floating IPs."""
     has_service: bool = False
     """Whether a job of the user runs behind its floating IPs."""
     shows_data: bool = True
     """Whether the caller's client key may read data. If not, the entries in `log` come without their values."""
     outage: Outage | None = None
-    """How long no node has had a ready job, as far as this node knows; None from a version up to 0.14."""
+    """How long no node has had a ready job, as far as this node knows."""
     unrecorded: list[str] = []
-    """Why it cannot write its text log or its event file at present; empty from a version up to 0.17."""
+    """Why it cannot write its text log or its event file at present."""
     last_cleanup: CleanupResult | None = None
-    """How its follower or stop hook last undid a run; None if it has not, and from a version up to 0.18."""
+    """How its follower or stop hook last undid a run; None if it has not."""
     follower_output: str = ""
-    """The last line that its follower hook printed, if that has failed; empty from a version up to 0.20.
+    """The last line that its follower hook printed, if that has failed.
 
     It is also empty for a client key with a prefix, which may not see the output of hooks.
     """
@@ -716,7 +713,7 @@ class Welcome(msgspec.Struct, frozen=True):
     has_script: bool = False
     """Whether the leader has a job of the user."""
     floating_ips: tuple[str, ...] | None = None
-    """The leader's floating IPs, without prefix lengths; None from a tie-breaker, and from a version up to 0.13."""
+    """The leader's floating IPs, without prefix lengths; None from a tie-breaker."""
     has_service: bool = False
     """As in `Status`."""
 

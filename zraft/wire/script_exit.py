@@ -120,7 +120,7 @@ class ScriptExit(NamedTuple):
 
     @property
     def ending(self) -> str:
-        """The text that nodes send, such as ``timeout, killed by signal 9``. Older versions parse it."""
+        """The text that nodes send, such as ``timeout, killed by signal 9``. Clients compare ``exit code N``."""
         if not self.has_started:
             return f"cannot be run: {self.reason}"
         how = f"killed by signal {self.signal}" if self.signal else f"exit code {self.exit_code}"

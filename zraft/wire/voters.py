@@ -46,8 +46,8 @@ class Voters(NamedTuple):
 def voters_of(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> Voters:
     """Return the voters according to the most advanced node, or to one that follows the same leader.
 
-    A status is None for a node that does not answer. Nodes up to version 0.10 report only the members. Then each member
-    is a voter unless it reports to be a learner, and `members`, if given, replaces the reported members.
+    A status is None for a node that does not answer. A node that waits to be added reports no voters. If no other
+    answers, each member is a voter unless it reports to be a learner, and `members` replaces the reported members.
     """
     known = {name: status for name, status in statuses.items() if status is not None}
     # After a recovery, only the nodes of the cluster's main generation count.

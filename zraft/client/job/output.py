@@ -52,7 +52,7 @@ class Output(NamedTuple):
     """The lines that the nodes still have, and the nodes that have not answered."""
 
     events: Mapping[NodeId, list[Event]]
-    """The events of each node that has answered. Nodes up to 0.16 send events of all kinds."""
+    """The events of each node that has answered."""
     missing: list[NodeId]
     partial: Collection[NodeId] = ()
     """The nodes that may have printed more before their first event here."""

@@ -77,7 +77,7 @@ def _hears_as_leader(status: Status, node: NodeId) -> bool:
 def _has_unseen_majority(status: Status, nodes: VoterCount) -> bool:
     """Return whether `status` is that of a leader which has a majority only if its unseen voters are counted."""
     if status.role != Role.LEADER or not status.voters or status.role_s < ARRIVING_S:
-        return False  # A new leader, or one up to version 0.10, does not report its silent members.
+        return False  # A new leader does not report its silent members yet.
     unseen = [name for name in nodes.down if name not in status.hindered]
     lacks_majority = nodes.spare < 0
     return lacks_majority and nodes.voters.has_majority([*nodes.up, *unseen])

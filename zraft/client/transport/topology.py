@@ -188,7 +188,7 @@ def read_endpoints(reply: requests.Reply) -> dict[NodeId, str]:
 
 
 def read_term(reply: requests.Reply) -> int:
-    """Return the term in the answer to a hello; 0 from a node before zraft 0.12."""
+    """Return the term in the answer to a hello; 0 from a node that has no cluster yet."""
     term = reply.result.get("term") if isinstance(reply.result, dict) else None
     return term if type(term) is int else 0
 

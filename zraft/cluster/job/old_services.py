@@ -123,7 +123,7 @@ def left_behind(
                 yield _old_service(name, Fate.UNKNOWN, old, cleanup, links="", term=term)
             continue
         for debt in convert(after[name].debts_at_start, list[Debt]):
-            # A run that was recorded up to 0.17 names no job, and may have started a service too.
+            # Old data: a run that was recorded up to 0.17 names no job, and may have started a service too.
             may_have_service = debt.is_lasting or not debt.job
             if may_have_service and (fate := _fate(debt, old, after[name])):
                 yield _old_service(name, fate, old, cleanup, links=debt.links, term=term)

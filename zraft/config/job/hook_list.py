@@ -1,7 +1,7 @@
 """Writes a changed job into the section ``hooks`` of a configuration's text.
 
 Only the keys that have changed are touched, so comments and all other settings stay. A key that returns to its default
-is removed, so that an older version, which may not know it, can read the file again. A *script* is a hook, or the
+is removed, so that the previous release, which may not know it, can read the file again. A *script* is a hook, or the
 health check.
 """
 

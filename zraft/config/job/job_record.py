@@ -42,14 +42,17 @@ class _Content(msgspec.Struct):
 
 
 class JobRecord(NamedTuple):
-    """The shell in which the job was given. The defaults stand for a job without a record, such as one of 0.15."""
+    """The shell in which the job was given.
+
+    Old data: the defaults stand for a job without a record, such as one that 0.15 has saved.
+    """
 
     path: str | None = None
     variables: tuple[str, ...] = ()
     program_directory: str | None = None
     """The directory of `path` in which the job's program was found; None if it was not searched there."""
     program: str | None = None
-    """The name of that program; None also in a record of 0.16."""
+    """The name of that program. Old data: None in a record of 0.16."""
 
     @classmethod
     def of(cls, config: Config) -> "JobRecord":

@@ -1,7 +1,7 @@
 """Encodes the topic names that the catalog would not accept, using only characters that it does.
 
-Below feature level 2, the catalog refuses even a name such as ``Topic Name -1``. A topic that was registered at that
-level keeps its encoded name.
+Old data: below feature level 2, the catalog refuses even a name such as ``Topic Name -1``. A topic that was
+registered at that level keeps its encoded name.
 
 A name that every catalog accepts is stored as it is. Any other name is stored as `_MARK`, followed by the name with
 `_20` in place of a space, and so on for each byte in UTF-8 that is neither a letter, a digit, a dot nor a hyphen.

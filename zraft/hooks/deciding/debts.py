@@ -28,7 +28,10 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
     """A pending cleanup: a run of the leader hook that has not been undone. The field names are stored in events."""
 
     job: int = 0
-    """A checksum of the leader hook's definition; 0 if the run needs no cleanup, or was recorded by 0.17 or earlier."""
+    """A checksum of the leader hook's definition; 0 if the run needs no cleanup.
+
+    Old data: it is also 0 in the events of 0.17 and earlier.
+    """
     cleaner: str = ""
     """The event of the user's hook that undoes it: ``follower``, or else ``stop``; empty if there is neither."""
     cleanup: int = 0

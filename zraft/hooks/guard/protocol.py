@@ -167,12 +167,9 @@ SCRIPT_OPTIONS = (
 )
 """The optional fields of a run that the guard passes on to the keeper."""
 _OPTIONAL = {"retries", "needs_clean_stop", "links", "cut_short", "daemon_crash", *SCRIPT_OPTIONS}
-"""Fields that may be left out, as by an older node. That may start a guard after the package was upgraded."""
+"""Fields that may be left out."""
 HOLDER_CHANNEL = "_ZRAFT_REPORTS"
-"""If a run has this variable, the keeper sets it to the descriptor of a pipe for `HOLDER_REPORTS`.
-
-It is no field of the order, since a keeper of version 0.16 would refuse that.
-"""
+"""If a run has this variable, the keeper sets it to the descriptor of a pipe for `HOLDER_REPORTS`."""
 
 Check = Callable[[object], bool]
 

@@ -65,7 +65,7 @@ class Run:
         """How long after the deadline the keeper has ended the hook by itself."""
         self._grace_ms: int = order["grace_ms"]
         self._is_service: bool = order.get("is_service", False)
-        self._daemon_within_ms: float = order.get("daemon_within_ms", inf)  # A node of version 0.15 sets no limit.
+        self._daemon_within_ms: float = order.get("daemon_within_ms", inf)
         self._is_leader_hook: bool = order["env"].get("ZRAFT_EVENT") == "leader"
         self._ends_at_failure: bool = order.get("ends_at_failure", False)
         self._lingers_until: float | None = None

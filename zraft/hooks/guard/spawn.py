@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
-from zraft.hooks.guard import protocol  # Not its names: an older node may load this module through `preflight`.
+from zraft.hooks.guard.protocol import HOLDER_CHANNEL
 from zraft.system import family, links
 from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE, become_user
 from zraft.system.parent import die_with_parent
@@ -57,7 +57,7 @@ def spawn(order: dict[str, Any]) -> Spawned:
     names = ["stdout", "stderr", "failure"]
     if family.knows_only_groups():
         names.append("tether")
-    if protocol.HOLDER_CHANNEL in order["env"]:
+    if HOLDER_CHANNEL in order["env"]:
         names.append("channel")
     pipes = _pipes(len(names))
     # The child gets the writing end of each pipe, and this process keeps the reading end.
@@ -147,7 +147,7 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
             fcntl.fcntl(pipes["tether"], fcntl.F_DUPFD, _TETHER_FD)  # The copy stays open on exec.
         if "channel" in pipes:
             os.set_inheritable(pipes["channel"], True)
-            order["env"][protocol.HOLDER_CHANNEL] = str(pipes["channel"])
+            order["env"][HOLDER_CHANNEL] = str(pipes["channel"])
         what = order["cwd"]
         # Resolve symbolic links such as "current" now, so that a deployment cannot switch them under the run.
         snapshot = _snapshot_for(order["env"], failure)

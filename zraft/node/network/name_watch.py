@@ -44,7 +44,7 @@ class NameWatch:
     def counts(self, sender: NodeId) -> bool:
         """Return whether to accept a peer's message: not if two processes share its node id, or this node's.
 
-        Such twins accept no message at all, so that older versions count neither of them.
+        Such twins accept no message at all, so that the leader counts neither of them.
         """
         # The addresses of the twins, by their node id.
         twins = self._twins.places

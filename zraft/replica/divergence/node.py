@@ -14,7 +14,7 @@ majority agrees, no node is known to be wrong, and all go on. A `Difference` is 
 machine. It ends only when the state of the node is found to be that of a majority. It is recorded as an event, so it
 outlasts a restart, and is deleted with the data directory.
 
-Nothing of this is part of the replicated state, so it needs no feature level. Older nodes are not asked.
+Nothing of this is part of the replicated state, so it needs no feature level.
 
 The leader sends each node an `Inquiry`, and gets a `Report`. A `Finding` is the leader's result for one machine at one
 entry: the checksum or digest of each node, and the majority among them. Its `seen_in` says which of the two it was.

@@ -42,7 +42,7 @@ class Addressee:
     def accepts(self, addressee: NodeId | None, sender: str, *, is_client: bool = False) -> bool:
         """Return whether a message is addressed to this node or to none; otherwise record a warning.
 
-        Older versions name no addressee, nor do clients for which any node will do.
+        A client for which any node will do names no addressee.
         """
         if addressee is None or addressee == self._me:
             return True

@@ -1,5 +1,7 @@
 """The leader's part in a migration: writes the state of a class into the log; see `zraft.machines.old_data.migration`.
 
+Old data: only a class of 0.9 or 0.10 needs that.
+
 An attempt is a series of log entries, its *steps*. The leader proposes `Step.BEGIN`. When that entry is applied, the
 leader starts an `Export` of the class's state. It proposes each piece of the export as a `Step.PIECE`, and then
 `Step.END`. If the export fails, it proposes `Step.ABORT` instead, and retries after the next command for that class.
@@ -154,10 +156,10 @@ class Migrations:
             self._warn(
                 done.machine,
                 f"the state machine {done.machine} had diverged from the leader in {done.difference}, by what"
-                " snapshots before zraft 0.11 have lost; this node has taken the leader's state: check these values",
+                " snapshots in the legacy codec have lost; this node has taken the leader's state: check these values",
             )
         else:
-            self._log("INFO", f"the state machine {done.machine} has the leader's state, in the codec of zraft 0.11")
+            self._log("INFO", f"the state machine {done.machine} has the leader's state, in the exact codec")
 
     def _warn(self, name: str, text: str) -> None:
         self._warnings[name] = text
