@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from threading import Event, Thread
 
-from zraft.system import filelock
+from zraft.system import file_lock
 from zraft.system.disk import sync
 from zraft.system.modes import lacks_modes
 
@@ -21,11 +21,11 @@ LOOK_EVERY_S = 2.0
 
 
 class Lock:
-    """A lock on a file (flock), held until `release` or the end of the process. Raises like `filelock.acquire`."""
+    """A lock on a file (flock), held until `release` or the end of the process. Raises like `file_lock.acquire`."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._fd = filelock.acquire(path)
+        self._fd = file_lock.acquire(path)
 
     def release(self) -> None:
         """Release the lock. The file stays, because removing it could conflict with the next lock holder."""

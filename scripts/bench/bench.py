@@ -34,8 +34,8 @@ from bench_clusters import etcd, run
 from processor_time import processor_s
 
 from zraft import Client
-from zraft.client.admin import load
-from zraft.client.admin.load import Load, Speed
+from zraft.admin import load
+from zraft.admin.load import Load, Speed
 
 BAR_LENGTH = 40
 LOADER = Path(__file__).resolve().with_name("etcd_load.go")

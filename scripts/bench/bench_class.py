@@ -39,7 +39,11 @@ from bench_clusters import free_ports, run
 from bench_snapshots import STATES, snapshot_ms
 
 import zraft
-from zraft.client.admin.load import Speed, median
+
+try:
+    from zraft.admin.load import Speed, median
+except ImportError:  # With --against, this file runs with the previous release.
+    from zraft.client.admin.load import Speed, median
 
 NODES = 3
 KEYS = [f"key{number}" for number in range(1_000)]

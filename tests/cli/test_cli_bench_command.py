@@ -4,8 +4,8 @@ import pytest
 
 from tests.client.fake_cluster import FakeCluster
 from tests.client.typed_commands import TypedCommands
-from zraft.client.admin import load
-from zraft.client.admin.load import Load, Speed
+from zraft.admin import load
+from zraft.admin.load import Load, Speed
 from zraft.client.client import Client
 from zraft.errors import ConfigError
 

@@ -3,8 +3,8 @@
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
+from zraft.admin.observe.leader import Leader
 from zraft.cli.common.watch_command import RETRY_LOWER_MS, RETRY_UPPER_MS, RunSchedule
-from zraft.client.observe.leader import Leader
 
 ONE, TWO, THREE = (Leader(f"n{number}", number, "") for number in (1, 2, 3))
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.awaiting import PATIENCE_S
 from zraft.cli.common import locked_run
-from zraft.client.lockholders import Contender
+from zraft.client.lock_holders import Contender
 from zraft.errors import Unavailable
 
 

@@ -12,7 +12,7 @@ import pytest
 from tests.cli.command_process import Process
 from tests.client.publishing_node import FakeNode, status
 from tests.support.awaiting import PATIENCE_S, eventually
-from zraft.client.observe.leader import Leader, Leadership, find_leader, transfer
+from zraft.admin.observe.leader import Leader, Leadership, find_leader, transfer
 from zraft.client.observe.subscriptions import Subscriptions
 from zraft.client.transport.status import ask_all, grown, newest
 from zraft.config import Config, Node

@@ -10,7 +10,7 @@ from tests.replica import job_situations as situations
 from zraft.cli.common.status_text import table
 from zraft.cli.status import as_json
 from zraft.config.loading import load_file_alone
-from zraft.wire.scriptlease import HostLoss
+from zraft.wire.script_lease import HostLoss
 
 NAMES = ("n1", "n2", "n3")
 LONG, SHORT = 89_000, 2_000

@@ -5,14 +5,14 @@ from msgspec.structs import replace
 
 from tests.cluster.statuses import status
 from zraft import config
+from zraft.admin.observe.findings import Level, Verdict
 from zraft.cli.common import status_text
 from zraft.cli.kv.transfer import keys_text
 from zraft.cli.service import gateway_unit_text
 from zraft.cli.status import _entry_count
-from zraft.client.observe.findings import Level, Verdict
 from zraft.wire.fitness import Condition
 from zraft.wire.requests import FloatingIpView, MachineView
-from zraft.wire.scriptlease import RunState, ScriptRun
+from zraft.wire.script_lease import RunState, ScriptRun
 
 NODES = "nodes:\n  - {id: n1, peer: 'tcp://127.0.0.1:1', client: 'tcp://127.0.0.1:2', events: 'tcp://127.0.0.1:3'}\n"
 LEADER = status("n1", "leader", 1, "n1")

@@ -15,8 +15,8 @@ import msgspec
 import pytest
 
 from tests.support.linux_only import needs_proc
+from zraft.admin.backup import BackupLost
 from zraft.cli import log, snapshot
-from zraft.client.admin.backup import BackupLost
 from zraft.config import Config, load
 from zraft.errors import StorageError
 from zraft.machines.kv import commands

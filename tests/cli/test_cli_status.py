@@ -15,7 +15,7 @@ from zraft.cli.common.status_text import block, table
 from zraft.cli.status import as_json
 from zraft.client.transport import status as statuses
 from zraft.wire.requests import Status, StatusRequest
-from zraft.wire.scriptlease import ScriptRun
+from zraft.wire.script_lease import ScriptRun
 
 pytestmark = pytest.mark.processes
 

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.cluster.statuses import status
 from zraft.cli.common.status_text import lease_lines
-from zraft.wire.scriptlease import LeaseView
+from zraft.wire.script_lease import LeaseView
 
 
 @pytest.mark.parametrize(("has_script", "is_shown"), [(True, True), (None, True), (False, False)])

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from tests.cluster.statuses import status
 from zraft import config
+from zraft.admin.job.history import JobRun, PowerOff, PowerOffResult
 from zraft.cli import commands, hooks, key, lease, log, machine, member, service, verify
 from zraft.cli import config as config_command
 from zraft.cli.catalog import records
@@ -18,7 +19,6 @@ from zraft.cli.common import gateway_options, host_options, removal, status_text
 from zraft.cli.job import change_words, editor, history
 from zraft.cli.kv import follow, txn_text
 from zraft.cli.monitor import controls, playback
-from zraft.client.job.history import JobRun, PowerOff, PowerOffResult
 from zraft.config.effective import Report, Setting
 from zraft.errors import ConfigError, NotFound
 from zraft.machines.keys.commands import Key
@@ -26,7 +26,7 @@ from zraft.monitor.node_row import NodeRow
 from zraft.wire.comparison import Verification
 from zraft.wire.events import Event
 from zraft.wire.requests import Member, Members
-from zraft.wire.scriptlease import LeaseView, RunState, ScriptRun
+from zraft.wire.script_lease import LeaseView, RunState, ScriptRun
 
 NODES = "nodes:\n  - {id: n1, peer: 'tcp://127.0.0.1:1', client: 'tcp://127.0.0.1:2', events: 'tcp://127.0.0.1:3'}\n"
 LEADER = status("n1", "leader", 1, "n1")

@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster
-from zraft.client.admin import backup as copies
-from zraft.client.admin.backup import BackupLost, fetch_state
+from zraft.admin import backup as copies
+from zraft.admin.backup import BackupLost, fetch_state
 from zraft.client.transport.leader_request import LeaderClient
 from zraft.client.transport.topology import Topology
 from zraft.errors import ConfigError, InvalidRequest, Unavailable

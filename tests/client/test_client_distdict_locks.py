@@ -6,7 +6,7 @@ import pytest
 
 from tests.client.fake_cluster import FakeCluster
 from zraft import Client, DistDict
-from zraft.client.lockholders import SINGLETON, own_note
+from zraft.client.lock_holders import SINGLETON, own_note
 from zraft.client.patterns.mirror import Mirror
 from zraft.machines.kv.commands import Change
 from zraft.machines.machine import Applied

@@ -8,8 +8,8 @@ import pytest
 
 from tests.client.recorder import Recorder, event
 from tests.support.node_sockets import WAIT_S
-from zraft.client.observe import eventlog as following
-from zraft.client.observe.eventlog import FollowedFile, Reading, follow
+from zraft.client.observe import event_log as following
+from zraft.client.observe.event_log import FollowedFile, Reading, follow
 from zraft.config import Config
 from zraft.wire import events
 from zraft.wire.events import Event

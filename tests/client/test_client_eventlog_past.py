@@ -6,8 +6,8 @@ from collections.abc import Callable
 import pytest
 
 from tests.client.recorder import Recorder, event
-from zraft.client.observe import eventlog as past
-from zraft.client.observe.eventlog import Past, merged, read_past
+from zraft.client.observe import event_log as past
+from zraft.client.observe.event_log import Past, merged, read_past
 from zraft.config import Config
 from zraft.wire.requests import Outcome
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tests.client.recorder import event
 from tests.wire.whole_events import whole
-from zraft.client.observe.eventlog import Reading, merged, readings
+from zraft.client.observe.event_log import Reading, merged, readings
 from zraft.wire import events
 from zraft.wire.requests import Outcome, PastEvents, Reply
 

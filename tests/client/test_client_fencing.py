@@ -14,8 +14,8 @@ import pytest
 from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
 from tests.support.awaiting import ANSWER_S
 from tests.support.sandbox import clean_environment
+from zraft.admin.fencing import Fenced, show_token
 from zraft.cli import fence
-from zraft.client.admin.fencing import Fenced, show_token
 from zraft.client.client import Client
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.wire import requests

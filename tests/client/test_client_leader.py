@@ -9,9 +9,9 @@ import pytest
 import zmq
 
 from tests.support.awaiting import PATIENCE_S, eventually
-from zraft.client.observe import leader as asking
-from zraft.client.observe import leader as leadership
-from zraft.client.observe.leader import Leader, Leadership
+from zraft.admin.observe import leader as asking
+from zraft.admin.observe import leader as leadership
+from zraft.admin.observe.leader import Leader, Leadership
 from zraft.errors import ClusterReplaced, Unavailable, ZraftError
 from zraft.wire import events
 from zraft.wire.requests import Status

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.wire.whole_events import whole
-from zraft.client.observe.leaderperiods import leader_periods
+from zraft.client.observe.leader_periods import leader_periods
 from zraft.machines.history.commands import Leadership
 from zraft.wire.events import Event
 

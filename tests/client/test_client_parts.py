@@ -14,16 +14,16 @@ from msgspec.structs import replace
 from tests.client.fake_store import FakeStore, fake_store
 from tests.cluster.statuses import status
 from zraft import AsyncClient, DistDict
+from zraft.admin import key_file
+from zraft.admin.job import removal, restart, start, stop
+from zraft.admin.observe import drift, health, notices, roles
 from zraft.client import proxy
-from zraft.client.admin import key_file
 from zraft.client.calls.awaiting import wait_at_most
 from zraft.client.calls.call import Call
 from zraft.client.calls.future import QuickFuture
 from zraft.client.calls.pages import Pages
-from zraft.client.job import removal, restart, start, stop
-from zraft.client.observe import drift, health, notices, roles
 from zraft.client.observe.subscriptions import Subscriptions
-from zraft.client.querywatch import Following
+from zraft.client.query_watch import Following
 from zraft.client.transport import status as statuses
 from zraft.client.transport import topology
 from zraft.client.transport.keepalive import LeaseKeeper

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.cluster.statuses import status
-from zraft.client.observe.roles import assign_roles
+from zraft.admin.observe.roles import assign_roles
 
 ANSWERS = {
     "n1": status("n1", "leader", 1, "n1"),  # Cut off, and not yet aware of it.

@@ -11,7 +11,7 @@ from tests.client.fake_cluster import SERVE
 from tests.client.fake_store import fake_store_for_once
 from tests.support.awaiting import PATIENCE_S
 from zraft import AsyncClient, LockTimeout
-from zraft.client.lockholders import SEMAPHORE, own_note
+from zraft.client.lock_holders import SEMAPHORE, own_note
 from zraft.client.patterns import semaphore
 from zraft.wire.requests import Outcome, Queries, Reply
 

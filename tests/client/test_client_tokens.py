@@ -6,7 +6,7 @@ import textwrap
 import msgspec
 import pytest
 
-from zraft.client.admin.tokens import Token, read_token
+from zraft.admin.tokens import Token, read_token
 from zraft.errors import ConfigError
 
 TOKEN = Token("zraft1", (1 << 64) - 1, bytes(range(32)), (bytes(32),), {"a": "tcp://10.0.0.1:7101"}, 1_800_000_000)

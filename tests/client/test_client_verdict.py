@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zraft.client.observe.verdict import Level, ProcessState, judge
+from zraft.admin.observe.verdict import Level, ProcessState, judge
 from zraft.client.transport.status import elected
 from zraft.raft.types import Endpoints
 from zraft.wire.comparison import Difference
@@ -13,7 +13,7 @@ from zraft.wire.fitness import Condition
 from zraft.wire.generations import Generation, Side
 from zraft.wire.readiness import Outage
 from zraft.wire.requests import LAST_RESORT, Status
-from zraft.wire.scriptlease import LeaseView, ScriptRun
+from zraft.wire.script_lease import LeaseView, ScriptRun
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 MEMBERS = {name: Endpoints("", "", "") for name in NODES}

@@ -17,14 +17,14 @@ from zraft.config.job.definition import Mode
 from zraft.config.job.edit import JobEdit
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
-from zraft.floatingip.address import Assigned, FloatingIp, Interface, parse_all
-from zraft.floatingip.commandline import Call
-from zraft.floatingip.watch import LinkJudge
+from zraft.floating_ip.address import Assigned, FloatingIp, Interface, parse_all
+from zraft.floating_ip.command_line import Call
+from zraft.floating_ip.watch import LinkJudge
 from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.programs import Program, RunContext, hook_settings, run_order
 from zraft.hooks.running.guard_reports import Output
 from zraft.hooks.running.holder_reports import ProcessesGone, ProcessesLeft
-from zraft.job.checking.startcheck import check_hooks
+from zraft.job.checking.start_check import check_hooks
 from zraft.job.flags import parse_flags
 
 HOST = [

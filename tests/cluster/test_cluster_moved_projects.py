@@ -22,7 +22,7 @@ from zraft.cluster.run_directory import record_control
 from zraft.config.loading import load_file_alone
 from zraft.config.machine_list import Choice
 from zraft.errors import ConfigError
-from zraft.job.checking.startcheck import check_hooks
+from zraft.job.checking.start_check import check_hooks
 from zraft.job.flags import parse_flags
 
 JOBS = {"file": "job.sh", "command": "sh job.sh"}

@@ -15,7 +15,7 @@ from zraft.cluster.pending_cleanups import Progress
 from zraft.config.effective import Report, settings_of
 from zraft.config.loading import load_file_alone
 from zraft.errors import ZraftError
-from zraft.floatingip.commandline import Call
+from zraft.floating_ip.command_line import Call
 from zraft.job import bundled
 from zraft.wire.events import Event
 from zraft.wire.fitness import Condition

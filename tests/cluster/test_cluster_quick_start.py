@@ -14,7 +14,7 @@ from tests.support.awaiting import eventually
 from zraft.cli.cluster import up
 from zraft.cli.common.nearby import note_unread_checkout
 from zraft.config.places import CHECKOUT
-from zraft.job.state.jobstate import Cause, job_among
+from zraft.job.state.job_state import Cause, job_among
 from zraft.monitor import node_row
 from zraft.wire.voter_count import voter_count
 

@@ -11,7 +11,7 @@ from zraft.cluster import restart
 from zraft.config import Config
 from zraft.config.effective import Report, Setting
 from zraft.errors import InvalidRequest
-from zraft.wire.scriptlease import LeaseView, ScriptRun
+from zraft.wire.script_lease import LeaseView, ScriptRun
 
 RESTARTED = status("a", "follower", 2, "b")
 HOLDER = replace(RESTARTED, script=ScriptRun("done", 1, 0))

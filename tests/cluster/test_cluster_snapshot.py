@@ -11,7 +11,7 @@ import pytest
 from tests.cluster.cluster_rig import Cluster
 from zraft import Client
 from zraft import config as configuration
-from zraft.client.admin.backup import fetch_state
+from zraft.admin.backup import fetch_state
 from zraft.machines.registry import mount
 from zraft.machines.state import Machines
 from zraft.storage.backup_file import opened

@@ -4,7 +4,7 @@ import pytest
 
 from zraft.cluster.stop_order import ends_quorum, job_first, node_with_job
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import RunState, ScriptRun
+from zraft.wire.script_lease import RunState, ScriptRun
 
 
 def status(node, voters="abc", **more):

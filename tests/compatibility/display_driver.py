@@ -27,8 +27,6 @@ from zraft.cli import commands
 from zraft.cli.common.event_text import event_as_text
 from zraft.cli.common.recording import Recorder
 from zraft.cli.monitor.layout import Look, frame
-from zraft.client.job import output as job_output
-from zraft.client.observe import eventlog
 from zraft.client.transport import status
 from zraft.errors import ZraftError
 from zraft.gateway.ui.scene import Picture
@@ -37,6 +35,14 @@ from zraft.monitor.feed import Arrival
 from zraft.monitor.model import MonitorModel
 from zraft.wire.events import Event, as_json
 from zraft.wire.requests import Outcome, RecentEvents, Reply
+
+try:
+    from zraft.admin.job import output as job_output
+    from zraft.client.observe import event_log
+except ImportError:  # The previous release.
+    from zraft.client.job import output as job_output
+
+    from zraft.client.observe import eventlog as event_log
 
 Outputs = Iterator[tuple[str, list[str]]]
 """The name of each display, and its lines."""
@@ -167,8 +173,8 @@ def _parts(arrivals: list[Arrival]) -> list[list[Arrival]]:
     return [arrivals[start : start + size] for start in range(0, len(arrivals), size)]
 
 
-def _silence(_cluster_id: int, endpoints: Mapping[str, str], **_options: object) -> eventlog.Past:
-    return eventlog.Past([], [], list(endpoints), tuple(endpoints))
+def _silence(_cluster_id: int, endpoints: Mapping[str, str], **_options: object) -> event_log.Past:
+    return event_log.Past([], [], list(endpoints), tuple(endpoints))
 
 
 def _no_answers(_cluster_id: int, nodes: Mapping[str, str], *_: object, **_options: object) -> dict[str, None]:
@@ -176,7 +182,7 @@ def _no_answers(_cluster_id: int, nodes: Mapping[str, str], *_: object, **_optio
 
 
 def main(archives: Path, pattern: str) -> None:
-    read_past = eventlog.read_past
+    read_past = event_log.read_past
     for name, module in list(sys.modules.items()):
         if name.startswith("zraft.") and vars(module).get("read_past") is read_past:
             module.read_past = _silence

@@ -26,7 +26,6 @@ import yaml
 
 from zraft import config
 from zraft.cli import commands
-from zraft.client.admin.tokens import Token
 from zraft.client.transport import status
 from zraft.cluster import joining, launch
 from zraft.config.effective import settings_of
@@ -36,6 +35,11 @@ from zraft.keys import as_bytes, as_text, pair_of
 from zraft.raft.types import Endpoints
 from zraft.system import neighbours
 from zraft.wire.requests import Member, Members, Welcome
+
+try:
+    from zraft.admin.tokens import Token
+except ImportError:  # The previous release.
+    from zraft.client.admin.tokens import Token
 
 _KEY = pair_of(as_text(bytes(range(32))))
 _CONTEXT = RunContext(

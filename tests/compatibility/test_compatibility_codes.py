@@ -12,7 +12,7 @@ from zraft.machines.kv.commands import UNKNOWN_COMMAND, UNKNOWN_QUERY
 from zraft.raft.messages import REMOVED
 from zraft.wire import transfer_words
 from zraft.wire.requests import FOREIGN_SESSION, OVERTAKEN, REVOKED
-from zraft.wire.splitbrain import SPLIT_BRAIN
+from zraft.wire.split_brain import SPLIT_BRAIN
 
 RELEASED = {
     "it is no member any more": REMOVED,

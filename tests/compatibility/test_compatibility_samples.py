@@ -7,7 +7,7 @@ import pytest
 from tests.compatibility.released_versions import LATEST, unpack
 from zraft import config
 from zraft.job import bundled
-from zraft.job.checking.startcheck import check_hooks, with_bundled
+from zraft.job.checking.start_check import check_hooks, with_bundled
 
 CONFIG = """
 hooks: {leader: scripts/leader.sh, follower: scripts/follower.sh}

@@ -11,7 +11,7 @@ from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
 from tests.support.sandbox import ZRAFT
 from zraft import AsyncClient, Client
-from zraft.client.lockholders import VALUE_SHOWN_MAX, with_note
+from zraft.client.lock_holders import VALUE_SHOWN_MAX, with_note
 from zraft.client.transactions import Nested, Put
 from zraft.config import Limits
 

@@ -11,8 +11,8 @@ import pytest
 from tests.cli.whole_command import run_short as run
 from tests.support.ports import free_port
 from zraft import config
+from zraft.admin.observe import health
 from zraft.cli.common.target import local_node
-from zraft.client.observe import health
 from zraft.config.secret import write_secret
 from zraft.errors import ConfigError, Unavailable
 from zraft.keys import new_pair

@@ -13,8 +13,8 @@ from tests.discovery.named_rig import CLUSTER, NAME, address
 from tests.support.awaiting import eventually
 from tests.support.sandbox import ROOT
 from zraft import Client, Unavailable, config
+from zraft.admin.observe.leader import SILENT_MS, Leadership
 from zraft.cli import commands
-from zraft.client.observe.leader import SILENT_MS, Leadership
 from zraft.client.observe.subscriptions import Subscriptions
 from zraft.client.transport import event_loop
 from zraft.discovery.finding import cluster_in, located

@@ -12,7 +12,7 @@ from tests.support.awaiting import PATIENCE_S
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
-from zraft.job.scriptenv import _path_env
+from zraft.job.script_env import _path_env
 
 EXAMPLES = ROOT / "scripts" / "examples"
 

@@ -11,10 +11,10 @@ from tests.support.executables import write_script
 from tests.support.networktools import needs_root_and
 from tests.wire.whole_events import whole
 from zraft import log_writer
+from zraft.admin.job.history import _about_holes
+from zraft.admin.observe.findings import Level
+from zraft.admin.observe.verdict import judge
 from zraft.cli.job.history import _about_event_files
-from zraft.client.job.history import _about_holes
-from zraft.client.observe.findings import Level
-from zraft.client.observe.verdict import judge
 from zraft.raft.types import Endpoints
 from zraft.wire.events import Event
 from zraft.wire.requests import NO_EVENT_FILE, Status

@@ -112,5 +112,5 @@ def test_missing_package_is_named(place, monkeypatch):
 
 
 def test_gateway_without_tls_does_not_import_the_package():
-    program = "import sys, zraft.gateway.server, zraft.gateway.waitingroom; assert 'cryptography' not in sys.modules"
+    program = "import sys, zraft.gateway.server, zraft.gateway.waiting_room; assert 'cryptography' not in sys.modules"
     subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True)

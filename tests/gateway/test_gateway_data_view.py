@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from tests.gateway.data_rig import Site, site_of
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
-from zraft.client.lockholders import Contender
+from zraft.client.lock_holders import Contender
 from zraft.client.transactions import Delete
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.ui import data_view, key_list, lock_list, write_rate

@@ -13,7 +13,7 @@ from tests.support.manual import PAGE_OF
 from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import Counters
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import LeaseView
+from zraft.wire.script_lease import LeaseView
 from zraft.wire.voter_count import voter_count
 
 PAGE = PAGE_OF["gateway"]

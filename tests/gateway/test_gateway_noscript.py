@@ -13,7 +13,7 @@ from zraft.monitor.feed import Arrival
 from zraft.monitor.node_row import NodeRow
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import LeaseView, ScriptRun
+from zraft.wire.script_lease import LeaseView, ScriptRun
 
 LEADER = Status("n1", "", "leader", 1, "n1", None, 1, 1, 1, 0, 9, True, 1.0, 1)
 

@@ -13,7 +13,7 @@ from starlette.requests import Request
 
 from tests.gateway.socket_rig import Socket
 from zraft.client.history import Candidacy
-from zraft.client.lockholders import Contender
+from zraft.client.lock_holders import Contender
 from zraft.errors import ConfigError
 from zraft.gateway import credentials, tls
 from zraft.gateway.accepted import Accepted, Connections

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zraft.client.observe import health
+from zraft.admin.observe import health
 from zraft.config import Config, Node
 from zraft.errors import Unavailable
 from zraft.gateway import probes

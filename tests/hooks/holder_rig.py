@@ -7,7 +7,7 @@ from tests.support.sandbox import ROOT
 _PROGRAM = f"""
 import signal, sys, types
 sys.path.append({str(ROOT)!r})
-from zraft.floatingip import script
+from zraft.floating_ip import script
 no_addresses = types.SimpleNamespace(renew=lambda: "")
 sys.exit(script._hold_for(script.Service(sys.argv[1:], []), no_addresses, script._signals(signal.SIGCHLD)))
 """
@@ -17,7 +17,7 @@ HOLDER = (sys.executable, "-I", "-S", "-c", _PROGRAM)
 _SLOW_PROGRAM = f"""
 import signal, sys, time, types
 sys.path.append({str(ROOT)!r})
-from zraft.floatingip import script
+from zraft.floating_ip import script
 def renew():
     print("renewing", flush=True)
     time.sleep(0.3)

@@ -4,7 +4,7 @@ import json
 import signal
 
 from tests.hooks.hooks_rig import run_order
-from zraft.floatingip.commandline import ON_PATH, Call, setting_text
+from zraft.floating_ip.command_line import ON_PATH, Call, setting_text
 from zraft.hooks.running.address_order import for_addresses
 
 ADDRESS = ("192.0.2.9/24",)

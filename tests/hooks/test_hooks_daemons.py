@@ -10,7 +10,7 @@ from tests.hooks.scheduler_rig import BOTH, cleaned, established, following, sch
 from tests.support.awaiting import alive
 from zraft import config
 from zraft.config.job.definition import Mode
-from zraft.floatingip.commandline import Call
+from zraft.floating_ip.command_line import Call
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.programs import Program
 from zraft.hooks.running.address_order import for_addresses

@@ -11,9 +11,9 @@ import pytest
 from tests.hooks.holder_rig import HOLDER
 from tests.hooks.scheduler_rig import scheduler
 from zraft.config.job.definition import SHELL, Mode
-from zraft.floatingip.commandline import Call
+from zraft.floating_ip.command_line import Call
 from zraft.hooks.programs import Program, RunContext, run_order
-from zraft.job.shellwords import SHELL_WORDS, without_waiting_shell
+from zraft.job.shell_words import SHELL_WORDS, without_waiting_shell
 from zraft.system.process_tree import SignalTo
 
 SERVER = """

@@ -13,7 +13,7 @@ from tests.hooks.hooks_rig import await_gone
 from tests.hooks.scheduler_rig import BOTH, cleaned, established, following, scheduler
 from tests.support.awaiting import alive
 from zraft.config.job.definition import Mode
-from zraft.floatingip.commandline import Call
+from zraft.floating_ip.command_line import Call
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.guard import run as run_module

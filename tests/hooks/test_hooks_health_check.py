@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.executables import write_script
-from zraft.job.checking import startcheck as check
+from zraft.job.checking import start_check as check
 from zraft.job.checking.permissions import WITHOUT_MODES
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other users, and root's own strictness")

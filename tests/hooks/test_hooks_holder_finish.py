@@ -8,7 +8,7 @@ import pytest
 
 from tests.hooks.holder_rig import SLOW_HOLDER
 from tests.hooks.hooks_rig import GRACE_MS, lease
-from zraft.floatingip.commandline import setting_variables
+from zraft.floating_ip.command_line import setting_variables
 from zraft.hooks.guard.protocol import HOLDER_CHANNEL
 
 pytestmark = pytest.mark.processes

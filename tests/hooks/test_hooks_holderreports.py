@@ -7,8 +7,8 @@ import pytest
 from tests.hooks.holder_rig import HOLDER
 from tests.hooks.hooks_rig import run_order
 from zraft.config.job.definition import Mode
-from zraft.floatingip.commandline import Call
-from zraft.floatingip.reports import CHANNEL
+from zraft.floating_ip.command_line import Call
+from zraft.floating_ip.reports import CHANNEL
 from zraft.hooks.deciding.last_run import LastRun
 from zraft.hooks.deciding.restart_policy import RestartPolicy
 from zraft.hooks.programs import Program

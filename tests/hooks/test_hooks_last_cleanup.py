@@ -5,7 +5,7 @@ import pytest
 from tests.hooks.scheduler_rig import BOTH, hook_event, scheduler
 from zraft.hooks.deciding.last_cleanup import LastCleanup
 from zraft.hooks.programs import Program
-from zraft.wire.scriptlease import CleanupResult
+from zraft.wire.script_lease import CleanupResult
 
 RUN = hook_event("started")
 OK = hook_event("ended", "follower", exit_code=0, reason="exit")

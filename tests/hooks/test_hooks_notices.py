@@ -14,7 +14,7 @@ from tests.support.ports import free_port
 from zraft.hooks.guard.notices import PATIENCE_MS, REPEATS_MS, Notices
 from zraft.wire.addressing import boot_id_towards
 from zraft.wire.codec import PEER_KINDS, Codec, Received
-from zraft.wire.scriptlease import Notice
+from zraft.wire.script_lease import Notice
 
 CLUSTER_ID, BOOT_ID = 0xC0FFEE, 0xFEDCBA9876543210
 UP = "echo up; exec sleep 60"

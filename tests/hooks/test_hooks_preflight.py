@@ -11,8 +11,8 @@ from tests.support.awaiting import eventually
 from tests.support.executables import write_program, write_script
 from zraft.hooks.checking import preflight
 from zraft.hooks.checking.preflight import Needs, why_cannot_run
-from zraft.job.shellwords import exec_line
-from zraft.node import preflightwatch
+from zraft.job.shell_words import exec_line
+from zraft.node import preflight_watch
 from zraft.raft.policy import Rank
 from zraft.wire.fitness import Condition, rank_of, trouble_of
 
@@ -120,9 +120,9 @@ def test_node_that_fails_is_the_last_resort(is_required):
 
 
 def test_watch_keeps_its_result_while_the_file_system_hangs(job, monkeypatch):
-    watch = preflightwatch.PreflightWatch(job._replace(words=("/gone",)))
+    watch = preflight_watch.PreflightWatch(job._replace(words=("/gone",)))
     hangs, goes_on = threading.Event(), threading.Event()
-    monkeypatch.setattr(preflightwatch, "why_cannot_run", lambda job: (hangs.set(), goes_on.wait(), "")[2])
+    monkeypatch.setattr(preflight_watch, "why_cannot_run", lambda job: (hangs.set(), goes_on.wait(), "")[2])
     watch.follow(job)
     assert hangs.wait(60) and watch.failure == "there is no file /gone"
     goes_on.set()

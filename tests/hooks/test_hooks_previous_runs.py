@@ -16,7 +16,7 @@ from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.reports import RELEASED, UNBOUNDED
 from zraft.node.hooks import publish_late
 from zraft.wire.events import Event, Publisher
-from zraft.wire.scriptlease import Notice
+from zraft.wire.script_lease import Notice
 
 
 def seen(event: str, state: str, seq: int, term: int = 3, *, life: str = "a") -> Event:

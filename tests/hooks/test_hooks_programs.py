@@ -17,7 +17,7 @@ from zraft.hooks import programs as account
 from zraft.hooks.deciding.guarantee import parts, waits_ms
 from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import RunContext, hook_settings, run_order
-from zraft.job.checking.startcheck import check_hooks
+from zraft.job.checking.start_check import check_hooks
 from zraft.node.bootstrap import check_scripts
 
 NODE = '\nnodes:\n- {id: n1, peer: "tcp://127.0.0.1:1", client: "tcp://127.0.0.1:2", events: "tcp://127.0.0.1:3"}\n'

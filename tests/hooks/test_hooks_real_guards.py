@@ -15,7 +15,7 @@ from tests.hooks.hooks_rig import PATIENCE_S, GuardUnderTest
 from tests.support.awaiting import eventually
 from tests.support.linux_only import needs_proc
 from zraft.hooks.running.command_runner import Result, Runner
-from zraft.system import filelock
+from zraft.system import file_lock
 
 pytestmark = [pytest.mark.processes, pytest.mark.quick]
 FAR_MS = 600_000
@@ -53,7 +53,7 @@ def test_stopping_guard_stays_until_the_node_has_read_its_reports(guard: GuardUn
     guard.run(1, "follower", "/bin/sh", "-c", 'printf "%s\\n" "$@"', "sh", *lines)
     guard.until("started", seq=1)
     guard.process.tell({"kind": "stop"})
-    eventually("the guard has nothing left to run", lambda: not filelock.is_held(guard.directory / "hooks.lock"))
+    eventually("the guard has nothing left to run", lambda: not file_lock.is_held(guard.directory / "hooks.lock"))
     guard.until_closed()
     assert guard.kinds() == [("started", 1), ("ended", 1)]
     assert guard.lines(1) == lines

@@ -14,7 +14,7 @@ from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.health_check import CheckResult, CheckSettings, CheckState
 from zraft.hooks.guard.run_queue import Release, RunEnd, RunQueue
 from zraft.hooks.programs import Program
-from zraft.job.scriptenv import ScriptEnvironment
+from zraft.job.script_env import ScriptEnvironment
 from zraft.simulation.jobs.model import Version
 
 RUN_MS = 1_200

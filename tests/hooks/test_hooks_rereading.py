@@ -6,7 +6,7 @@ import pytest
 
 from tests.hooks.scheduler_rig import cleaned, established, following, scheduler
 from zraft.hooks.deciding.health_check import CheckResult
-from zraft.job.scriptenv import ScriptEnvironment
+from zraft.job.script_env import ScriptEnvironment
 from zraft.node.job_restart import Release, Releases
 from zraft.wire.requests import HooksRestart
 

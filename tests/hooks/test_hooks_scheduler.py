@@ -26,7 +26,7 @@ from zraft.hooks.programs import REASONS, VARIABLES, Program
 from zraft.raft.types import Role
 from zraft.replica.job.status import retry_text
 from zraft.wire.event_types import data_of
-from zraft.wire.scriptlease import HeldLease, ScriptLease
+from zraft.wire.script_lease import HeldLease, ScriptLease
 
 
 def campaigning(term: int) -> NodeRole:

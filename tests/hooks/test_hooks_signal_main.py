@@ -12,7 +12,7 @@ from tests.hooks.hooks_rig import await_gone
 from tests.hooks.scheduler_rig import scheduler
 from tests.support.awaiting import alive
 from zraft.config.job.definition import Mode
-from zraft.floatingip.commandline import Call
+from zraft.floating_ip.command_line import Call
 from zraft.hooks.programs import Program, RunContext, run_order
 from zraft.system.process_tree import SignalTo
 

@@ -14,7 +14,7 @@ from zraft.errors import ConfigError
 from zraft.hooks.deciding.start_stop import StartStopWatch
 from zraft.hooks.programs import hook_settings
 from zraft.job import bundled
-from zraft.job.checking.startcheck import check_hooks
+from zraft.job.checking.start_check import check_hooks
 from zraft.wire.event_types import HookEvent
 
 NODES = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"

@@ -3,10 +3,10 @@
 import pytest
 
 from tests.hooks.hooks_rig import run_order
-from zraft.floatingip.commandline import EVENTS, ON_PATH, Call
+from zraft.floating_ip.command_line import EVENTS, ON_PATH, Call
 from zraft.hooks.guard.protocol import HOLDER_CHANNEL
 from zraft.hooks.running.address_order import for_addresses
-from zraft.job.scriptenv import with_all_variables
+from zraft.job.script_env import with_all_variables
 
 
 @pytest.mark.parametrize("event", EVENTS)

@@ -8,10 +8,10 @@ import pytest
 
 from tests.replica import job_situations as situations
 from zraft import config
+from zraft.admin.observe import drift
 from zraft.cli import hooks
 from zraft.cli.common import nearby, target
 from zraft.cli.job import place, show, status
-from zraft.client.observe import drift
 from zraft.cluster import launch
 from zraft.config.effective import Report, settings_of
 from zraft.config.places import CHECKOUT, LOCK

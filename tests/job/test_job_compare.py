@@ -9,7 +9,7 @@ import pytest
 
 from tests.cluster.statuses import status
 from tests.support.awaiting import eventually
-from zraft.client.observe import drift
+from zraft.admin.observe import drift
 from zraft.cluster.job.unapplied import unapplied_edits
 from zraft.config.effective import Report, settings_of
 from zraft.config.job.definition import Hook, Mode, ShellLine, settings_in

@@ -8,7 +8,7 @@ from msgspec.structs import asdict
 from zraft.config import HookCheck, HookProgram, Hooks
 from zraft.config.job.definition import Arguments, Check, Hook, Job, Script, ShellLine, mode_of, settings_in
 from zraft.config.job.edit import JobEdit, TypedLine
-from zraft.config.upoptions import Additions, steps_of
+from zraft.config.up_options import Additions, steps_of
 
 HOLDER = ("/usr/bin/env", "zraft-floating-ip", "10.0.0.9/24")
 BEGINNINGS = st.sampled_from([("/job",), ("/bin/sh", "-c"), HOLDER, ("/opt/zraft-floating-ip", "--oneshot")])

@@ -5,19 +5,19 @@ from types import SimpleNamespace
 import pytest
 
 from tests.replica.finishing_situations import draining, exited, later, stopping, with_stop_grace, without_successor
+from zraft.admin.job.history import job_runs, why_ended
+from zraft.admin.job.short_grace import removal_note
+from zraft.admin.observe.findings import Level
+from zraft.admin.observe.verdict import judge
 from zraft.cli.job import status
-from zraft.client.job.history import job_runs, why_ended
-from zraft.client.job.readywait import awaited_run
-from zraft.client.job.short_grace import removal_note
-from zraft.client.observe.findings import Level
 from zraft.client.observe.finish_watch import OBSTACLE_S, FinishWatch
-from zraft.client.observe.leaderperiods import leader_periods
-from zraft.client.observe.verdict import judge
+from zraft.client.observe.leader_periods import leader_periods
+from zraft.client.observe.ready_wait import awaited_run
 from zraft.gateway.ui.scene import script_state
 from zraft.job.state.finishing import finishing_sentence
-from zraft.job.state.jobstate import job_state
+from zraft.job.state.job_state import job_state
 from zraft.wire.requests import JobStopRequest
-from zraft.wire.scriptlease import Finishing
+from zraft.wire.script_lease import Finishing
 
 
 def watching(service):

@@ -13,15 +13,15 @@ from tests.support.executables import write_script
 from zraft import config
 from zraft.cli import commands
 from zraft.cluster.launch import UpOptions, prepare
-from zraft.config.upoptions import Additions, steps_of
+from zraft.config.up_options import Additions, steps_of
 from zraft.errors import ConfigError
-from zraft.floatingip.commandline import Call, setting_text
+from zraft.floating_ip.command_line import Call, setting_text
 from zraft.hooks.deciding.health_check import CheckSettings, CheckState
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.hooks.running import echo
 from zraft.job.checking import summary
 from zraft.job.flags import as_words, parse_flags
-from zraft.job.scriptenv import with_all_variables
+from zraft.job.script_env import with_all_variables
 from zraft.supervisor.output import Prefixer, QuietPrinter, ScriptLog, recorded
 from zraft.supervisor.process import with_own_code
 

@@ -3,12 +3,12 @@
 import pytest
 
 from tests.job.history_events import DONE, START, event, script
-from zraft.client.job.history import Ending, job_runs, last_move, why_ended
+from zraft.admin.job.history import Ending, job_runs, last_move, why_ended
 from zraft.wire.event_types import (
     HookEvent,
 )
 from zraft.wire.events import Publisher
-from zraft.wire.jobstop import StopView
+from zraft.wire.job_stop import StopView
 
 FAILED_CHECK = {"check_failure": "exit code 22", "check_output": "HTTP 503"}
 

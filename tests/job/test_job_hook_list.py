@@ -11,7 +11,7 @@ from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
 from zraft.config.job.hook_list import with_scripts
 from zraft.config.loading import load_file_alone
-from zraft.config.upoptions import Step
+from zraft.config.up_options import Step
 
 NODES = "nodes:  # ours\n  - {id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}\n"
 CASES = {

@@ -14,7 +14,7 @@ from zraft.cli.hooks import check
 from zraft.cluster.job.hook_notes import hook_notes
 from zraft.config.job.definition import Script
 from zraft.config.loading import load_file_alone
-from zraft.floatingip.commandline import Call
+from zraft.floating_ip.command_line import Call
 from zraft.job import bundled
 from zraft.job.start_notes import scripts_behind_link
 

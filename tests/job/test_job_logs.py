@@ -7,11 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
-from zraft.client.job.readywait import default_timeout_s
+from zraft.client.observe.ready_wait import default_timeout_s
 from zraft.cluster.job import location
 from zraft.config import Config, Node
 from zraft.supervisor.output import short_time
-from zraft.wire.scriptlease import ScriptRun
+from zraft.wire.script_lease import ScriptRun
 
 HERE = Config(nodes=(Node("a", "ipc:///p", "ipc:///c", "ipc:///e"),))
 

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from zraft.gateway.metrics import _from_service
-from zraft.job.state.jobstate import Cause, Fault, job_state
-from zraft.job.state.jobwords import explain
+from zraft.job.state.job_state import Cause, Fault, job_state
+from zraft.job.state.job_words import explain
 from zraft.job.state.metric_reasons import reason_of
 from zraft.wire.power_off import HolderState, PowerOffView
 from zraft.wire.voter_count import voter_count

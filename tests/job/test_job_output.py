@@ -3,8 +3,8 @@
 import pytest
 
 from tests.wire.whole_events import whole
+from zraft.admin.job.output import BACKLOG_MAX, SILENT_MS, Change, Notice, Output, Position
 from zraft.cli.job.logs import notes
-from zraft.client.job.output import BACKLOG_MAX, SILENT_MS, Change, Notice, Output, Position
 from zraft.client.observe.subscriptions import Delivery, News
 from zraft.wire.event_types import (
     EntryEvent,

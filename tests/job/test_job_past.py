@@ -10,11 +10,11 @@ from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.job_trials import job
 from tests.replica import job_situations as situations
 from tests.support.awaiting import eventually
+from zraft.admin.job.history import Ending, JobRun
+from zraft.admin.job.output import Output
 from zraft.cli.job.logs import notes
 from zraft.cli.job.status import HOUR_MS, Report, as_keys, as_lines
-from zraft.client.job.history import Ending, JobRun
-from zraft.client.job.output import Output
-from zraft.job.state.jobstate import job_state
+from zraft.job.state.job_state import job_state
 from zraft.node.reporting import log_tail
 from zraft.text import iso
 

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from zraft.job.state.jobstate import Cause, Fault, job_state
+from zraft.job.state.job_state import Cause, Fault, job_state
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import LeaseView
+from zraft.wire.script_lease import LeaseView
 
 LEADER = Status("n1", "", "leader", 4, "n1", None, 9, 9, 9, 1, 900, True, 50.0, 1)
 

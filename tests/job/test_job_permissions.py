@@ -10,7 +10,7 @@ import pytest
 
 from zraft import config
 from zraft.job import bundled
-from zraft.job.checking.startcheck import check_hooks, with_bundled
+from zraft.job.checking.start_check import check_hooks, with_bundled
 
 NODE = '\nnodes:\n- {id: n1, peer: "tcp://127.0.0.1:1", client: "tcp://127.0.0.1:2", events: "tcp://127.0.0.1:3"}\n'
 

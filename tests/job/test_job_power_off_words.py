@@ -5,16 +5,16 @@ from msgspec.structs import replace
 
 from tests.job.history_events import DONE, START, event, script
 from tests.replica import job_situations as situations
+from zraft.admin.job.history import job_runs
+from zraft.admin.job.power_offs import PowerOffResult
+from zraft.admin.job.removal import awaited_holder_warning
+from zraft.admin.observe.findings import Level
+from zraft.admin.observe.verdict import judge
 from zraft.cli.common.event_text import _hook
 from zraft.cli.common.history_table import print_history
 from zraft.cli.hooks_text import check_lines
 from zraft.cli.job.history import _COLUMNS, _line
 from zraft.cli.job.status import Report, as_keys, as_lines
-from zraft.client.job.history import job_runs
-from zraft.client.job.power_offs import PowerOffResult
-from zraft.client.job.removal import awaited_holder_warning
-from zraft.client.observe.findings import Level
-from zraft.client.observe.verdict import judge
 from zraft.cluster.job.hook_notes import hook_notes, unread_variables
 from zraft.config import load
 from zraft.config.effective import Report as Settings
@@ -24,8 +24,8 @@ from zraft.hooks.checking.host_loss_line import describe
 from zraft.hooks.deciding.last_cleanup import LastCleanup
 from zraft.hooks.programs import hook_settings
 from zraft.job import bundled, compare
-from zraft.job.checking.startcheck import check_hooks
-from zraft.job.state.jobstate import Cause, job_state
+from zraft.job.checking.start_check import check_hooks
+from zraft.job.state.job_state import Cause, job_state
 from zraft.monitor.timeline import happenings
 from zraft.node.reporting.counters import _outcome
 from zraft.replica.log_text import hook_line

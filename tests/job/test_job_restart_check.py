@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from tests.replica.virtual_cluster import VirtualCluster
+from zraft.admin.job.start import StartWait
 from zraft.cli.common.streams import print_wrapped
 from zraft.cli.job.editor import state_line
-from zraft.client.job.readywait import awaited_run
-from zraft.client.job.start import StartWait
+from zraft.client.observe.ready_wait import awaited_run
 from zraft.cluster.job.restart_check import why_needed, why_stuck
-from zraft.job.state.jobstate import job_state
+from zraft.job.state.job_state import job_state
 from zraft.wire.voter_count import voter_count
 
 

@@ -13,7 +13,7 @@ from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.awaiting import eventually
 from tests.support.executables import write_program, write_script
 from zraft.hooks.programs import VARIABLES
-from zraft.job.scriptenv import SHIM_DIRECTORY
+from zraft.job.script_env import SHIM_DIRECTORY
 
 pytestmark = pytest.mark.processes
 PROBE = """#!{python} -S

@@ -20,7 +20,7 @@ from zraft.config.effective import report_of
 from zraft.errors import ConfigError
 from zraft.files import Lock
 from zraft.job import bundled
-from zraft.job.checking.startcheck import check_hooks
+from zraft.job.checking.start_check import check_hooks
 from zraft.job.flags import parse_flags
 from zraft.storage.segments import LOCK_NAME
 from zraft.supervisor.reload import check_scripts

@@ -14,7 +14,7 @@ from zraft.errors import ConfigError
 from zraft.hooks.checking.preflight import Needs, why_cannot_run
 from zraft.hooks.programs import hook_settings
 from zraft.job.flags import parse_flags
-from zraft.job.scriptenv import SHIM_DIRECTORY
+from zraft.job.script_env import SHIM_DIRECTORY
 from zraft.supervisor.reload import Reload
 
 PLAIN = "/usr/bin:/bin"

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.executables import write_program, write_script
 from zraft import config
-from zraft.job.checking.shellcheck import check_commands
+from zraft.job.checking.shell_check import check_commands
 
 NODES = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"
 SOUND = [

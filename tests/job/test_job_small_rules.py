@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from tests.cluster.statuses import status
 from tests.replica import job_situations as situations
-from zraft.job.shellwords import wrapped_command
-from zraft.job.state.jobstate import job_state
-from zraft.job.state.jobwords import explain
+from zraft.job.shell_words import wrapped_command
+from zraft.job.state.job_state import job_state
+from zraft.job.state.job_words import explain
 from zraft.job.state.standbys import unfit_nodes
 from zraft.wire.fitness import Condition
 from zraft.wire.voter_count import voter_count

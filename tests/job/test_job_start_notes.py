@@ -15,7 +15,7 @@ from zraft import config
 from zraft.cluster.launch import UpOptions, prepare
 from zraft.config.edit import with_value
 from zraft.job.flags import parse_flags
-from zraft.job.scriptenv import ScriptEnvironment
+from zraft.job.script_env import ScriptEnvironment
 
 FILE = Path(".zraft/cluster.yaml")
 

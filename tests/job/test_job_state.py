@@ -7,14 +7,14 @@ from msgspec.structs import replace
 from tests.replica import job_situations as situations
 from tests.replica.virtual_environment import Clock
 from tests.replica.virtual_service import REQUIRED, pair
+from zraft.admin.job.history import job_runs, why_ended
+from zraft.admin.observe.findings import PRECEDENCE, Finding, Kind, verdict_of
+from zraft.admin.observe.verdict import Level, judge
 from zraft.cli.job.status import OBSTACLES, TAKEOVER_WORDS, Report, as_keys, as_lines
-from zraft.client.job.history import job_runs, why_ended
-from zraft.client.job.readywait import awaited_run
-from zraft.client.observe.findings import PRECEDENCE, Finding, Kind, verdict_of
-from zraft.client.observe.verdict import Level, judge
+from zraft.client.observe.ready_wait import awaited_run
 from zraft.gateway.metrics import Reading, text_of
 from zraft.gateway.ui.scene import script_state
-from zraft.job.state.jobstate import Cause, Phase, job_state
+from zraft.job.state.job_state import Cause, Phase, job_state
 from zraft.job.state.standbys import Takeover, standbys_of
 from zraft.monitor.model import MonitorModel
 from zraft.monitor.node_row import CAUSE_WORDS

@@ -4,15 +4,15 @@ import pytest
 from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
-from zraft.client.job.readywait import await_run, drain_notes
-from zraft.client.job.remains import remains
-from zraft.client.job.start import StartWait
-from zraft.client.job.stop import CLEANUP_PATIENCE_S, ProofWait
-from zraft.client.observe.findings import Level
-from zraft.client.observe.verdict import judge
+from zraft.admin.job.remains import remains
+from zraft.admin.job.start import StartWait
+from zraft.admin.job.stop import CLEANUP_PATIENCE_S, ProofWait
+from zraft.admin.observe.findings import Level
+from zraft.admin.observe.verdict import judge
+from zraft.client.observe.ready_wait import await_run, drain_notes
 from zraft.errors import ZraftError
-from zraft.job.state.jobstate import job_state
-from zraft.wire.jobstop import Awaits, StopView
+from zraft.job.state.job_state import job_state
+from zraft.wire.job_stop import Awaits, StopView
 
 
 def stop(awaits, number=3):

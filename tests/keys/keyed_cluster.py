@@ -14,7 +14,7 @@ from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.ports import free_port
 from zraft import Client, config
-from zraft.client.admin.key_file import create_key_file
+from zraft.admin.key_file import create_key_file
 from zraft.config.secret import write_secret
 from zraft.keys import KeyPair, Keyring, new_pair
 from zraft.wire.link import Channel, Connector

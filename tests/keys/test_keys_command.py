@@ -11,7 +11,7 @@ import pytest
 from tests.keys.keyed_cluster import KeyedCluster
 from tests.support.manual import ROOT
 from zraft import Client, config
-from zraft.client.admin.key_file import create_key_file, send_key_file
+from zraft.admin.key_file import create_key_file, send_key_file
 from zraft.client.keys import KeysClient
 from zraft.errors import AccessDenied, ConfigError, InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.keys import new_pair

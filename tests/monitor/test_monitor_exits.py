@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.hooks.scheduler_rig import guard_report
 from tests.replica.virtual_service import Service
-from zraft.client.job.history import Ending, job_runs
+from zraft.admin.job.history import Ending, job_runs
 from zraft.config.job.definition import Mode
 from zraft.gateway.ui.scene import script_state
 from zraft.hooks.deciding.restart_policy import OnFailure

@@ -12,10 +12,10 @@ from tests.cli.command_process import Terminal
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.cluster.shownlogs import await_same_as_log_show, cut_off_with_a_lost_entry, log_of
 from tests.support.awaiting import eventually
+from zraft.admin.observe.roles import role_word
 from zraft.cli.common.recording import Player
 from zraft.cli.common.screen import Screen
 from zraft.cli.monitor.interactive import MonitorApp
-from zraft.client.observe.roles import role_word
 from zraft.cluster import faults
 from zraft.monitor.drill import offers
 from zraft.monitor.feed import Arrival

@@ -7,14 +7,14 @@ import msgspec
 import pytest
 
 from tests.wire.whole_events import whole
+from zraft.admin.job.history import job_runs
+from zraft.admin.job.output import Output
 from zraft.cli.common.event_text import event_as_json, event_as_text
 from zraft.cli.job.logs import line_keys
 from zraft.cli.monitor.layout import Look, frame
 from zraft.client.history import hook_runs
-from zraft.client.job.history import job_runs
-from zraft.client.job.output import Output
 from zraft.client.observe.elections import merged_elections
-from zraft.client.observe.leaderperiods import leader_periods
+from zraft.client.observe.leader_periods import leader_periods
 from zraft.config import Config, Node
 from zraft.gateway.ui.scene import Picture
 from zraft.monitor.chronicle import Chronicle

@@ -3,7 +3,7 @@
 from typing import Any
 
 from tests.wire.whole_events import whole
-from zraft.client.observe.verdict import Level
+from zraft.admin.observe.verdict import Level
 from zraft.monitor.model import MonitorModel, Scene
 from zraft.supervisor.process_log import LOST
 from zraft.wire.events import Event

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.wire.whole_events import whole
-from zraft.client.observe.verdict import groups_of
+from zraft.admin.observe.verdict import groups_of
 from zraft.monitor.timeline import CLUSTER, happenings, is_relevant
 from zraft.wire.event_reading import body_of
 from zraft.wire.events import Event

@@ -53,7 +53,7 @@ from zraft.wire.requests import (
     TransferRequest,
     VerifyRequest,
 )
-from zraft.wire.scriptlease import SECRET_BYTES, Notice
+from zraft.wire.script_lease import SECRET_BYTES, Notice
 
 NODE_BOOT = 7
 ABSURD = (0, 1, -1, (1 << 31) - 1, (1 << 63) - 1, -(1 << 63), (1 << 64) - 1)

@@ -17,7 +17,7 @@ from tests.patterns.jobs import Events, in_line
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.ports import free_port
 from zraft import AsyncClient, Client, run_node
-from zraft.client.admin.key_file import create_key_file
+from zraft.admin.key_file import create_key_file
 from zraft.errors import AccessDenied, InvalidRequest, TooLarge, WrongArgument
 
 pytestmark = pytest.mark.processes

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from tests.patterns.jobs import in_line
 from tests.support.awaiting import PATIENCE_S, eventually
-from zraft.client.lockholders import own_note, read_note
+from zraft.client.lock_holders import own_note, read_note
 from zraft.client.patterns import witness
 from zraft.client.patterns.reaper import Reaper
 from zraft.system import procfs

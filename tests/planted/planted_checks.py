@@ -288,14 +288,14 @@ CHECKS = {
     "long-stop-overlaps": Check(_pytest("tests/promises/test_promises_overlaps.py", "-k", "long_stops"), _failed_test),
     "simulated-rest": Check(_pytest("tests/simulation/test_simulation_rest.py"), _failed_test),
     "explorer": Check(  # On a slow host, a search outlasts TEST_S, and that must not count as finding a bug.
-        _pytest("tests/simulation/test_simulation_explorer.py", "-k", "not shortest", "--timeout=0"), _failed_test
+        _pytest("tests/explorer/test_explorer.py", "-k", "not shortest", "--timeout=0"), _failed_test
     ),
     "explored-power-off": Check(
-        _pytest("tests/simulation/test_simulation_explorer.py", "-k", "short_form and block", "--timeout=0"),
+        _pytest("tests/explorer/test_explorer.py", "-k", "short_form and block", "--timeout=0"),
         _failed_test,
     ),
     "explored-interruption": Check(
-        _pytest("tests/simulation/test_simulation_explorer.py", "-k", "short_form and wait", "--timeout=0"),
+        _pytest("tests/explorer/test_explorer.py", "-k", "short_form and wait", "--timeout=0"),
         _failed_test,
     ),
     "simulator": Check([sys.executable, "tests/planted/planted_simulator.py", str(BUDGET_S)], _failed_seed),

@@ -68,7 +68,7 @@ EXCEPTIONS = {
     """,
     "The plain form may not do the same, and only tests with processes run this code.": """
         client.transport.event_loop:EventLoop._drop_nodes
-        floatingip.service:Service._report
+        floating_ip.service:Service._report
         gateway.server:run
         hooks.running.command_runner:Runner.begin_locked
     """,

@@ -133,7 +133,7 @@ def only_wire_makes_sockets(modules: list[Module]) -> Iterator[str]:
 
 def only_the_definition_unpacks_run(modules: list[Module]) -> Iterator[str]:
     for module in modules:
-        if module.name == "config.job.definition" or is_in(module.name, "floatingip"):
+        if module.name == "config.job.definition" or is_in(module.name, "floating_ip"):
             continue
         for node in nodes(module):
             is_index = isinstance(node, ast.Subscript) and getattr(node.value, "attr", "") == "run"
@@ -434,7 +434,7 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (only_wire_makes_sockets, "gateway/ui/live.py", "from zmq.asyncio import Context\nContext()"),
     (only_wire_makes_sockets, "node/network/connection_limit.py", "socket.context.socket(kind)"),
     (only_wire_makes_sockets, "hooks/guard/notices.py", "import zmq\nmaker.socket(zmq.DEALER)"),
-    (only_wire_makes_sockets, "client/observe/leader.py", "socket.get_monitor_socket()"),
+    (only_wire_makes_sockets, "admin/observe/leader.py", "socket.get_monitor_socket()"),
     (guard_stands_alone, "hooks/guard/guard.py", "import msgspec"),
     (guard_stands_alone, "hooks/guard/keeper.py", "from zraft.hooks.guard import notices"),
     (guard_stands_alone, "hooks/guard/run.py", "from zraft.hooks.programs import Program"),

@@ -12,13 +12,13 @@ import pytest
 
 from tests.support.manual import PAGE_OF, ROOT
 from zraft import config
+from zraft.admin.observe.verdict import Level, Verdict
 from zraft.cli.status import as_json
-from zraft.client.observe.verdict import Level, Verdict
 from zraft.wire.comparison import ANSWERS, Difference
 from zraft.wire.generations import Generation
 from zraft.wire.power_off import PowerOffView
 from zraft.wire.requests import EntryView, FloatingIpView, MachineView, Status
-from zraft.wire.scriptlease import LeaseView
+from zraft.wire.script_lease import LeaseView
 
 HEADINGS = re.findall(r"^### (.*)$", PAGE_OF["troubleshooting"].read_text(), re.MULTILINE)
 DIVERGENCE = Difference("kv", ANSWERS, 8, 9, (("n2", "n3"), ("n1",)), ("n2", "n3"), "zraft member replace n1")

@@ -6,7 +6,7 @@ from pathlib import Path
 from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import PATIENCE_S
 from tests.support.measuring import size
-from zraft.client.observe.eventlog import read_past
+from zraft.client.observe.event_log import read_past
 
 SECONDS = size(5, 60)
 MIB = 1 << 20

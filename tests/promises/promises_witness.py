@@ -40,10 +40,10 @@ from tests.support.awaiting import eventually
 from tests.support.executables import write_script
 from tests.support.sandbox import Sandbox
 from zraft.raft.types import NodeId
-from zraft.wire.jobstop import Cleanup
+from zraft.wire.job_stop import Cleanup
 from zraft.wire.power_off import HolderState
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import RunState
+from zraft.wire.script_lease import RunState
 
 COMMAND = "python -m tests.promises.promises_witness"
 NODES = ("n1", "n2", "n3")

@@ -54,7 +54,7 @@ class Floating:
             case "one-way link":
                 self.bridge.cut_one_way(*random.Random(before).sample([[old], others], 2))
             case "kill script":
-                os.kill(min(pid for pid, line in processes.items() if "floatingip" in line), signal.SIGKILL)
+                os.kill(min(pid for pid, line in processes.items() if "floating_ip" in line), signal.SIGKILL)
             case _:
                 os.kill(leader["pid"], signal.SIGKILL if fault == "kill node" else signal.SIGSTOP)
         eventually(f"the address returns after: {fault}", lambda: self.arrivals() > before, SOON_S)

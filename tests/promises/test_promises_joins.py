@@ -21,7 +21,7 @@ from tests.support.measuring import LIMIT_S
 from tests.support.ports import free_port, free_ports_in_a_row
 from tests.support.sandbox import ZRAFT, Sandbox
 from zraft import Client, config
-from zraft.client.admin.tokens import ask_to_join, read_token
+from zraft.admin.tokens import ask_to_join, read_token
 from zraft.config.members import read_members
 from zraft.config.secret import read_secret
 from zraft.errors import InvalidRequest, Unavailable

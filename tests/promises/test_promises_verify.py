@@ -7,7 +7,7 @@ import pytest
 from tests.cluster.cluster_rig import Cluster
 from tests.support.measuring import LIMIT_S, figures, size
 from tests.support.worker import Worker
-from zraft.client.admin import load
+from zraft.admin import load
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 

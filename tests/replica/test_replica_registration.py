@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.replica.virtual_cluster import VirtualCluster
-from zraft.client.observe.verdict import Level, judge
+from zraft.admin.observe.verdict import Level, judge
 from zraft.supervisor.node_state import Backoff, ManagedNode, State
 from zraft.supervisor.status import diagnosis, ready_leader
 from zraft.wire.requests import StallReason

@@ -10,7 +10,7 @@ import pytest
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.replica.virtual_members import at, pretend_older
 from tests.replica.virtual_state import levels
-from zraft.client.observe.verdict import Level, Verdict, judge
+from zraft.admin.observe.verdict import Level, Verdict, judge
 from zraft.discovery.lookup import Lookup
 from zraft.gateway.metrics import Reading, text_of
 from zraft.monitor.node_row import Cluster, Seen, node_row

@@ -4,7 +4,7 @@ from typing import Any
 
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.raft.types import Term
-from zraft.wire.scriptlease import ScriptLease
+from zraft.wire.script_lease import ScriptLease
 
 YIELD_AFTER_MS = 1_000
 HANDOVER_MS = YIELD_AFTER_MS + 10 + 500

@@ -7,7 +7,7 @@ from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.previous_runs import NO_RUNS
 from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
-from zraft.wire.scriptlease import NO_SECRET, Notice
+from zraft.wire.script_lease import NO_SECRET, Notice
 
 PAIR = {
     "leader": Program(("/start",), 30_000, Mode.ONESHOT),

@@ -1,7 +1,7 @@
 """A virtual cluster with a leader script, role scripts and a health check."""
 
 from tests.replica.virtual_cluster import VirtualCluster
-from zraft.client.observe.verdict import judge
+from zraft.admin.observe.verdict import judge
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program

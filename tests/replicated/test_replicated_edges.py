@@ -20,7 +20,7 @@ from zraft.machines.old_data import migration
 from zraft.machines.replicated import answers, defaults, narrowing, offer, shell
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.interface import decode_request
-from zraft.machines.replicated.typeinfo import type_info
+from zraft.machines.replicated.type_info import type_info
 from zraft.machines.schemas import AS_DEFAULT, MASK, URLS, missing_from
 from zraft.machines.state import Machines
 from zraft.machines.user import load_check

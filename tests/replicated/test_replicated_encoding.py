@@ -15,7 +15,7 @@ from pydantic import AnyUrl
 import zraft
 from zraft.machines.replicated import narrowing, shell
 from zraft.machines.replicated.interface import decode_request, interface_of
-from zraft.machines.replicated.typeinfo import type_info
+from zraft.machines.replicated.type_info import type_info
 from zraft.machines.schemas import EXACT, GRAPHS, URLS
 from zraft.machines.user.tracebacks import definition_of
 from zraft.testing import machine

@@ -22,7 +22,7 @@ from tests.replicated.plain_machine import Board
 from tests.replicated.proxied import Job, Queue, Taken, running
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client, InvalidRequest, Unavailable, config
-from zraft.client import querywatch
+from zraft.client import query_watch
 from zraft.client.transport import watched_queries
 from zraft.errors import TooLarge, WrongArgument
 from zraft.wire.link import Channel
@@ -275,7 +275,7 @@ def test_ctrl_c_ends_a_wait_and_the_client_goes_on(jobs: Queue, pool: ThreadPool
 def test_watch_outlasts_the_timeout_of_its_client_and_a_lost_majority(
     app: Cluster, jobs: Queue, pool: ThreadPoolExecutor, sent: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(querywatch, "ASK_AGAIN_S", 0.0)
+    monkeypatch.setattr(query_watch, "ASK_AGAIN_S", 0.0)
     leader = app.leader()
     killed = [leader, next(each for each in ("n1", "n2") if each != leader)]
     with Client(app.directory / "cluster.yaml", timeout_s=PATIENCE_S) as hasty:
@@ -300,6 +300,6 @@ def test_watch_follows_a_killed_leader(app: Cluster, jobs: Queue, pool: ThreadPo
     eventually("it waits", lambda: watched(sent))
     app.run("cluster", "kill", leader)
     jobs.add("a")
-    assert waiting.result(querywatch.ASK_AGAIN_S) == 1
+    assert waiting.result(query_watch.ASK_AGAIN_S) == 1
     app.run("cluster", "start", leader)
     app.remember()

@@ -7,16 +7,16 @@ from msgspec.structs import replace
 
 from tests.support.manual import ROOT
 from zraft import config
+from zraft.admin.observe.notices import sight_of
+from zraft.admin.observe.verdict import judge
 from zraft.cli.common.status_text import block, table
 from zraft.cli.job.status import Report, as_lines
 from zraft.cli.status import as_json
-from zraft.client.observe.notices import sight_of
-from zraft.client.observe.verdict import judge
-from zraft.job.state.jobstate import Cause, job_state
+from zraft.job.state.job_state import Cause, job_state
 from zraft.wire.fitness import Condition
 from zraft.wire.power_off import HolderState, PowerOffView
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import LeaseView, ScriptRun
+from zraft.wire.script_lease import LeaseView, ScriptRun
 
 LINE = "kill: (2862) - No such process"
 PATH = "/srv/app/down.sh"

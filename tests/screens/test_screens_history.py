@@ -19,7 +19,7 @@ from zraft.cli.common.status_text import block
 from zraft.cli.monitor.layout import Look, frame
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.observe.elections import Candidacy, ElectionRecord
-from zraft.client.observe.leaderperiods import leader_periods
+from zraft.client.observe.leader_periods import leader_periods
 from zraft.machines.history.commands import Leadership
 from zraft.monitor.logs import Box
 from zraft.monitor.model import MonitorModel

@@ -17,19 +17,19 @@ from tests.replica.virtual_service import Service
 from tests.screens.fixed_events import NOW_MS, elected, event, hook, table
 from tests.support.sandbox import sandbox
 from zraft import config
+from zraft.admin.job.history import job_runs
 from zraft.cli import commands, hooks
 from zraft.cli.common import streams
 from zraft.cli.hooks_text import check_lines
 from zraft.cli.job import editor, history, status
 from zraft.client.history import hook_runs
-from zraft.client.job.history import job_runs
-from zraft.client.job.readywait import awaited_run
+from zraft.client.observe.ready_wait import awaited_run
 from zraft.cluster.launch import UpOptions, prepare
 from zraft.config.effective import report_of
 from zraft.hooks.programs import hook_settings
-from zraft.job.state.jobstate import job_state
+from zraft.job.state.job_state import job_state
 from zraft.wire.readiness import Crashes
-from zraft.wire.scriptlease import RunState
+from zraft.wire.script_lease import RunState
 
 NODES = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"
 JOB = "hooks: {leader: {run: [/bin/sh, -c, exec python3 job.py], mode: service, cwd: /srv/app}}"

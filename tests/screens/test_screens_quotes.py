@@ -8,16 +8,16 @@ from tests.monitor.recorded_scenes import scene
 from tests.replica import job_situations as situations
 from tests.support.manual import ROOT
 from zraft import config
+from zraft.admin.job.stop import CLEANUP_PATIENCE_S, ProofWait
+from zraft.admin.observe.verdict import judge
 from zraft.cli.common.status_text import block, table
 from zraft.cli.monitor.layout import Look, frame
-from zraft.client.job.stop import CLEANUP_PATIENCE_S, ProofWait
-from zraft.client.observe.verdict import judge
 from zraft.errors import ZraftError
 from zraft.gateway.ui.scene import script_state
-from zraft.job.state.jobstate import job_state
+from zraft.job.state.job_state import job_state
 from zraft.monitor.model import MonitorModel
 from zraft.wire.events import Event
-from zraft.wire.jobstop import Awaits, StopView
+from zraft.wire.job_stop import Awaits, StopView
 from zraft.wire.requests import Status
 
 PATH = "/srv/time limit.  Has failed/stop script.sh"

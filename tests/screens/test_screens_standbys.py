@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from zraft.cli.job.status import Report, as_lines
-from zraft.job.state.jobstate import job_state
-from zraft.wire.scriptlease import ScriptRun
+from zraft.job.state.job_state import job_state
+from zraft.wire.script_lease import ScriptRun
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from tests.simulation.established_cluster import plan
-from zraft.client.observe.verdict import judge
+from zraft.admin.observe.verdict import judge
 from zraft.simulation.jobs.model import Setup, Version
 from zraft.simulation.jobs.trial import JobTrial
 

@@ -3,14 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from zraft.client.job.removal import overlap_warning, unbounded_lease
+from zraft.admin.job.removal import overlap_warning, unbounded_lease
 from zraft.replica.requests.successors import pause_refusal
 from zraft.simulation.jobs import commands
 from zraft.simulation.jobs.commands import CommandTrial
 from zraft.simulation.plan import draw
 from zraft.simulation.violation import Violation
 from zraft.wire.requests import HooksPause, Outcome
-from zraft.wire.scriptlease import LeaseView
+from zraft.wire.script_lease import LeaseView
 
 
 def after(steps):

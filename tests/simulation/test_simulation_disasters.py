@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from tests.simulation.established_cluster import plan
-from zraft.client.observe.verdict import Level, judge
+from zraft.admin.observe.verdict import Level, judge
 from zraft.simulation.disasters import Disasters, disaster_plan
 from zraft.simulation.network import between
 from zraft.simulation.plan import DISASTER_FAULTS, draw

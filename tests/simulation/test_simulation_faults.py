@@ -2,7 +2,7 @@
 
 from tests.simulation.established_cluster import established
 from zraft.simulation.faults import Nemesis
-from zraft.wire.scriptlease import SECRET_BYTES, Notice
+from zraft.wire.script_lease import SECRET_BYTES, Notice
 
 
 def test_notice_is_forged_before_any_script_has_started() -> None:

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.simulation.job_trials import levels, started
-from zraft.client.job.readywait import awaited_run
-from zraft.client.observe.verdict import Level, Verdict, judge
+from zraft.admin.observe.verdict import Level, Verdict, judge
+from zraft.client.observe.ready_wait import awaited_run
 from zraft.simulation.jobs.model import MISSING, Version
 from zraft.simulation.jobs.trial import JobTrial
 from zraft.simulation.plan import draw

@@ -8,6 +8,8 @@ import attrs
 import pytest
 from msgspec.inspect import type_info
 
+from tests.explorer.host import Situation
+from tests.explorer.search import Bounds, explore
 from tests.simulation.established_cluster import established, plan
 from tests.simulation.serving_cluster import WITH_SERVICE, serving
 from zraft.config.job.definition import Mode
@@ -15,8 +17,6 @@ from zraft.raft.invariants import Broken
 from zraft.raft.types import Entry, EntryKind
 from zraft.simulation.client_process import ClientProcess
 from zraft.simulation.copies import Copies, _Rollback, copy_of
-from zraft.simulation.explorer.host import Situation
-from zraft.simulation.explorer.search import Bounds, explore
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.jobs.model import Setup, Version, draw_bad, draw_good
 from zraft.simulation.jobs.trial import JobTrial

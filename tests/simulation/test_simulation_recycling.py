@@ -5,9 +5,9 @@ from math import inf
 import pytest
 
 from tests.simulation.job_trials import levels, started
-from zraft.client.job.readywait import awaited_run
-from zraft.client.observe.verdict import Level
-from zraft.job.state.jobstate import Cause, Phase, job_state
+from zraft.admin.observe.verdict import Level
+from zraft.client.observe.ready_wait import awaited_run
+from zraft.job.state.job_state import Cause, Phase, job_state
 from zraft.simulation.jobs.model import Version
 
 SLOW_WORKER = Version(9_000, crash_ms=15_000, exit_code=0)

@@ -19,7 +19,7 @@ from zraft.simulation.plan import GRACE_MS, KILL_MARGIN_MS, Plan, draw, hook_set
 from zraft.simulation.run import live, run
 from zraft.simulation.violation import Violation
 from zraft.wire.codec import PEER_KINDS
-from zraft.wire.scriptlease import Notice, ScriptLease, entry_data
+from zraft.wire.script_lease import Notice, ScriptLease, entry_data
 
 pytestmark = pytest.mark.long
 

@@ -14,7 +14,7 @@ from zraft.simulation.liveness import Liveness
 from zraft.simulation.node import Process
 from zraft.simulation.plan import LONG_GRACE_MS
 from zraft.simulation.violation import Violation
-from zraft.wire.scriptlease import Drain, entry_data
+from zraft.wire.script_lease import Drain, entry_data
 
 pytestmark = pytest.mark.medium
 

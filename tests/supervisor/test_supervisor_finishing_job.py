@@ -14,7 +14,7 @@ from zraft.supervisor.commands import steps
 from zraft.supervisor.control import BAR_JOB, Request
 from zraft.supervisor.finishing_job import ANSWER_MS, FinishingLines, JobFirst
 from zraft.supervisor.node_state import Backoff, ManagedNode, State
-from zraft.wire.scriptlease import Finishing, RunState, ScriptRun
+from zraft.wire.script_lease import Finishing, RunState, ScriptRun
 
 STOP_MS = 8_000
 GRACE_MS = 300_000

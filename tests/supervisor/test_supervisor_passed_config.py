@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.sandbox import ROOT
 from zraft import config
-from zraft.job.checking.startcheck import with_bundled
+from zraft.job.checking.start_check import with_bundled
 from zraft.supervisor import passed_config
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.awaiting import eventually
 from zraft import config
-from zraft.client.observe.eventlog import Past, completed
+from zraft.client.observe.event_log import Past, completed
 from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
 from zraft.supervisor import process_log

@@ -1,7 +1,7 @@
 """The terminal of a cluster shows how it is when that has changed for more than a moment."""
 
-from zraft.client.observe.verdict import Level, Verdict
-from zraft.job.state.jobstate import Cause
+from zraft.admin.observe.verdict import Level, Verdict
+from zraft.job.state.job_state import Cause
 from zraft.supervisor.verdict_lines import LASTING_MS, VerdictLines
 
 OK = Verdict(Level.OK, "n1 leads.")

@@ -25,7 +25,7 @@ from unittest import mock
 from tests.support.sandbox import MARK, ROOT, ZRAFT
 from zraft.cli import main
 from zraft.cli.common import target
-from zraft.wire import addressing, handshakes, names, splitbrain
+from zraft.wire import addressing, handshakes, names, split_brain
 
 SHORT = (
     *("status", "verify", "health", "leader", "leaders", "elections", "events", "locks", "config show"),
@@ -145,7 +145,7 @@ def _without_memories() -> Iterator[None]:
     with ExitStack() as undo:
         for memory in (addressing.misled, handshakes.troubles, names._hosts, names.finders, names.shortcuts):
             undo.enter_context(mock.patch.dict(memory, clear=True))
-        undo.enter_context(mock.patch.object(splitbrain, "_noted", []))
+        undo.enter_context(mock.patch.object(split_brain, "_noted", []))
         target._warn_once.cache_clear()
         yield
 

@@ -34,7 +34,7 @@ from zraft.job.flags import parse_flags
 from zraft.node.bootstrap import open_storage
 from zraft.storage.filesystem import OsFileSystem
 from zraft.supervisor.control import listens
-from zraft.system import filelock, libc, ports, resources, traffic
+from zraft.system import file_lock, libc, ports, resources, traffic
 
 
 @pytest.fixture
@@ -182,7 +182,7 @@ def test_observer_of_a_lock_prevents_no_start(place, monkeypatch):
     with open(place / "lock", "w") as observer:
         fcntl.flock(observer, fcntl.LOCK_SH)
         monkeypatch.setattr(
-            filelock, "time", SimpleNamespace(monotonic=time.monotonic, sleep=lambda _: observer.close())
+            file_lock, "time", SimpleNamespace(monotonic=time.monotonic, sleep=lambda _: observer.close())
         )
         Lock(place / "lock").release()
         assert observer.closed

@@ -7,13 +7,13 @@ import sys
 
 import pytest
 
-from zraft.floatingip.commandline import setting_variables
+from zraft.floating_ip.command_line import setting_variables
 from zraft.system.links import PROJECT_PATH, pinned
 
 STARTS = {
     "keeper": "from zraft.hooks.guard.spawn import spawn; run = spawn(order); os.waitpid(run.pid, 0);"
     " os.write(1, os.read(run.stdout, 9999))",
-    "holder": "from zraft.floatingip.service import Service; Service(order['argv'], []).become(os.getppid())",
+    "holder": "from zraft.floating_ip.service import Service; Service(order['argv'], []).become(os.getppid())",
 }
 
 

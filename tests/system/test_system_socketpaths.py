@@ -15,7 +15,7 @@ from zraft.cluster.run_directory import RunDirectory
 from zraft.config.job.edit import JobEdit
 from zraft.config.socket_place import with_usable_sockets
 from zraft.errors import ConfigError, Unavailable
-from zraft.system.socketpaths import MOVED, is_listening
+from zraft.system.socket_paths import MOVED, is_listening
 from zraft.wire.sockets import bind
 
 NOBODY = 65_534

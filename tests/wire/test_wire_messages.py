@@ -29,7 +29,7 @@ from zraft.wire.requests import (
     StatusRequest,
     TransferRequest,
 )
-from zraft.wire.scriptlease import Notice
+from zraft.wire.script_lease import Notice
 
 pytestmark = pytest.mark.long
 

@@ -14,7 +14,7 @@ from zraft.wire.fitness import Condition, fault_of
 from zraft.wire.generations import LEAP_MIN, ORIGINAL, Generation, NewestSeen, Presence, Side
 from zraft.wire.link import Connector
 from zraft.wire.requests import Hello, Outcome, Reply
-from zraft.wire.sides import split_brain
+from zraft.wire.sides import rival_sides
 
 
 def test_only_a_presence_of_another_cluster_is_that_of_a_stranger():
@@ -89,7 +89,7 @@ def test_recovery_by_an_old_version_is_a_split_brain():
 
     old = leader("n1", 1, ["n2"])
     new = leader("n2", LEAP_MIN, [])
-    assert split_brain({"n1": old, "n2": new}) == [new.side, old.side]
+    assert rival_sides({"n1": old, "n2": new}) == [new.side, old.side]
 
 
 def test_faults_of_link_and_check_are_joined():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zraft.wire.scriptlease import Claim, Drain, LeaseState, entry_data
+from zraft.wire.script_lease import Claim, Drain, LeaseState, entry_data
 
 
 @pytest.mark.parametrize("data", [b"\xc1", Claim(2, b"a", b"b").entry("n1", 100)], ids=["garbage", "other term"])

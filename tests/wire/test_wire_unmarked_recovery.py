@@ -3,7 +3,7 @@
 from tests.replica.virtual_cluster import CLUSTER_ID, CrashFS, VirtualCluster
 from zraft.cluster.recovery import new_cluster_snapshot
 from zraft.storage.data_directory import create_from_snapshot
-from zraft.wire.sides import LEAP_MIN, split_brain
+from zraft.wire.sides import LEAP_MIN, rival_sides
 
 DISK_ID = "abcdef0123456789" * 2
 
@@ -14,7 +14,7 @@ def test_old_members_beside_a_node_recovered_without_a_generation_are_a_split_br
     cluster.settled()
 
     def sides() -> list[str | None]:
-        return [side.leader for side in split_brain({each.id: each.replica.status() for each in cluster.running})]
+        return [side.leader for side in rival_sides({each.id: each.replica.status() for each in cluster.running})]
 
     assert sides() == []
     survivor = next(node for node in cluster.running if node is not leader)

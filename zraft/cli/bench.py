@@ -5,11 +5,11 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin import load
+from zraft.admin.load import Load, Speed
 from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.target import client_config
-from zraft.client.admin import load
-from zraft.client.admin.load import Load, Speed
 from zraft.client.client import Client
 
 app = typer.Typer(add_completion=False)

@@ -5,13 +5,13 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.observe.roles import resolve_roles
 from zraft.cli.common.awaited import awaited
 from zraft.cli.common.event_text import event_as_json, event_as_text
 from zraft.cli.common.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import chosen, client_config
-from zraft.client.observe.eventlog import completed, follow, merged, read_past, readings
-from zraft.client.observe.roles import resolve_roles
+from zraft.client.observe.event_log import completed, follow, merged, read_past, readings
 from zraft.client.transport.status import refreshed
 from zraft.cluster.local_records import LocalRecords
 from zraft.config.secret import keyring_of

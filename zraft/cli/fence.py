@@ -5,9 +5,9 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.fencing import TOKEN_MAX, show_token
 from zraft.cli.common.options import ConfigFile, Timeout
 from zraft.cli.common.target import client_config
-from zraft.client.admin.fencing import TOKEN_MAX, show_token
 from zraft.client.client import Client
 from zraft.errors import ConfigError
 from zraft.system.execute import become, inherited_environment

@@ -11,6 +11,7 @@ import typer
 from msgspec.structs import replace
 
 from zraft import named_files
+from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common.awaited import awaited, awaited_file, has_ended_within, say_waiting
 from zraft.cli.common.gateway_options import (
     Advertise,
@@ -26,7 +27,6 @@ from zraft.cli.common.options import ConfigFile
 from zraft.cli.common.requirements import check_file_limit
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config
-from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.own_nodes import use_own_nodes
 from zraft.config import Config
 from zraft.config.members import with_members
@@ -130,7 +130,7 @@ def _awaited_at(listener: socket.socket, settings: "Settings", config_file: Path
 
     Meanwhile, clients are told what the gateway waits for.
     """
-    from zraft.gateway.waitingroom import WaitingRoom  # noqa: PLC0415 - an extra
+    from zraft.gateway.waiting_room import WaitingRoom  # noqa: PLC0415 - an extra
 
     with WaitingRoom(listener, settings) as room:
 

@@ -4,9 +4,9 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.observe.health import check
 from zraft.cli.common.options import ConfigFile, LocalNode, Timeout
 from zraft.cli.common.target import load_config, local_node
-from zraft.client.observe.health import check
 from zraft.text import one_line
 
 app = typer.Typer(add_completion=False)

@@ -15,6 +15,12 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from zraft.admin.job.power_offs import PowerOff
+from zraft.admin.job.reread import reread_everywhere
+from zraft.admin.job.short_grace import resume_note
+from zraft.admin.observe import drift
+from zraft.admin.observe.leader import Leader, find_leader
+from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common.history_table import Columns, print_history
 from zraft.cli.common.hook_words import end_text, purpose_text, was_skipped
 from zraft.cli.common.nearby import note_which
@@ -27,12 +33,6 @@ from zraft.cli.hooks_text import check_lines
 from zraft.cli.job.restart import restart
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
-from zraft.client.job.power_offs import PowerOff
-from zraft.client.job.reread import reread_everywhere
-from zraft.client.job.short_grace import resume_note
-from zraft.client.observe import drift
-from zraft.client.observe.leader import Leader, find_leader
-from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_all, refreshed
 from zraft.cluster.job.hook_notes import one_machine_notes
 from zraft.cluster.job.unapplied import edited_samples
@@ -46,8 +46,8 @@ from zraft.hooks.checking.host_loss import power_off_ms
 from zraft.hooks.deciding.guarantee import parts, waits_ms
 from zraft.hooks.deciding.start_stop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
-from zraft.job.checking.shellcheck import check_commands
-from zraft.job.checking.startcheck import check_hooks, with_bundled
+from zraft.job.checking.shell_check import check_commands
+from zraft.job.checking.start_check import check_hooks, with_bundled
 from zraft.job.state.sentences import capitalized
 from zraft.system import family
 from zraft.text import iso, one_line

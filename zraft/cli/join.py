@@ -9,13 +9,13 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.tokens import Token, looks_like_token, read_token
 from zraft.cli.common import host_options as options
 from zraft.cli.common.job_options import FloatingIp, JobFlags, with_job_flags
 from zraft.cli.common.options import AsJson, Machines
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.usage import JobCommand, after_dashes, job_of
-from zraft.client.admin.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize
 from zraft.cluster.host import Machine
 from zraft.cluster.job import hook_notes

@@ -10,11 +10,11 @@ from typing import Annotated, Any
 import typer
 
 from zraft import named_files
+from zraft.admin.key_file import create_key_file, described, encrypted, send_key_file
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config
 from zraft.cli.common.terminal import Line, grid
-from zraft.client.admin.key_file import create_key_file, described, encrypted, send_key_file
 from zraft.client.client import Client
 from zraft.config import load
 from zraft.config.secret import exposure

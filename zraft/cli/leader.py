@@ -6,6 +6,8 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.observe.leader import Leader, find_leader, transfer
+from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common import durations
 from zraft.cli.common.awaited import awaited
 from zraft.cli.common.nearby import note_which
@@ -13,8 +15,6 @@ from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config
 from zraft.cli.leader_watch import watch
-from zraft.client.observe.leader import Leader, find_leader, transfer
-from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_all
 from zraft.errors import ConfigError, NotFound
 from zraft.job.state.standbys import failback_warning

@@ -5,8 +5,8 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Any
 
+from zraft.admin.observe.leader import SILENT_MS, Leader, Leadership
 from zraft.cli.common.watch_command import CommandRunner, Occasion, now_ms
-from zraft.client.observe.leader import SILENT_MS, Leader, Leadership
 from zraft.config import Config
 
 UNANSWERED_MS = 2 * SILENT_MS

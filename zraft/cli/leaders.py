@@ -13,7 +13,7 @@ from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line, duration
 from zraft.cli.common.terms import Last, OneTerm, Since, newest, print_terms
 from zraft.client.client import Client
-from zraft.client.observe.leaderperiods import LeaderPeriod
+from zraft.client.observe.leader_periods import LeaderPeriod
 from zraft.client.transport.status import ask_all
 from zraft.cluster.local_records import LocalRecords
 from zraft.raft.types import Cause

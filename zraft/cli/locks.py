@@ -15,7 +15,7 @@ from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.target import client_config
 from zraft.cli.common.terminal import Line, duration, grid, text_or_dash
 from zraft.client.client import Client
-from zraft.client.lockholders import Contender
+from zraft.client.lock_holders import Contender
 from zraft.errors import ConfigError
 from zraft.machines.kv.commands import printable, printable_word
 

@@ -16,10 +16,10 @@ import msgspec
 import typer
 
 from zraft import config as configuration
+from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import say
 from zraft.cli.common.target import chosen, config_here, find_config
-from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_nodes, read_status
 from zraft.config import Config
 from zraft.errors import ConfigError, NotFound, StorageError, Unavailable
@@ -35,7 +35,7 @@ from zraft.storage.verify import verify as verify_storage
 from zraft.system import family, procfs
 from zraft.text import ascii_json, one_line
 from zraft.wire.requests import EntryView, Status, StatusRequest
-from zraft.wire.scriptlease import kind_word
+from zraft.wire.script_lease import kind_word
 
 app = typer.Typer(help="Print the replicated log, or check it for damage.", add_completion=False, no_args_is_help=True)
 

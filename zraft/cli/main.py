@@ -46,7 +46,7 @@ def run_line(arguments: list[str]) -> int:
     with suppress(OSError):  # `output` keeps the error.
         sys.stdout.flush()
     # These modules collect warnings while a command runs. They are not imported here: many commands need no sockets.
-    for name in ("names", "addressing", "handshakes", "splitbrain"):
+    for name in ("names", "addressing", "handshakes", "split_brain"):
         if module := sys.modules.get(f"zraft.wire.{name}"):
             streams.say("\n".join(module.failures()))
     if output.failure is not None:

@@ -14,6 +14,7 @@ import typer
 import zmq
 
 from zraft import config as configuration
+from zraft.admin.observe.roles import resolve_role, resolve_roles
 from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout, Timeout, Yes
 from zraft.cli.common.removal import MemberCleanups, confirm
 from zraft.cli.common.streams import print_note
@@ -22,7 +23,6 @@ from zraft.cli.common.terminal import Line, grid, text_or_dash
 from zraft.cli.drain import set_drained
 from zraft.client.client import Client
 from zraft.client.members import absolute
-from zraft.client.observe.roles import resolve_role, resolve_roles
 from zraft.client.transport.status import ask_all, newest, other_node_at
 from zraft.cluster import moving, resize
 from zraft.cluster.launch import patience_s

@@ -11,7 +11,7 @@ from zraft.cli.common.options import ConfigFile
 from zraft.cli.common.streams import say
 from zraft.cli.common.target import client_config
 from zraft.client.client import Client
-from zraft.client.lockholders import ONCE
+from zraft.client.lock_holders import ONCE
 from zraft.client.transactions import milliseconds
 from zraft.errors import ConfigError, LockLost
 from zraft.machines.kv.commands import printable

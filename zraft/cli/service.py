@@ -9,12 +9,12 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.observe import drift
 from zraft.cli.common import gateway_options as of_gateway
 from zraft.cli.common.options import ConfigFile, LocalNode
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import load_config, local_node
 from zraft.cli.common.units import job_fields
-from zraft.client.observe import drift
 from zraft.config import Config
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES
@@ -22,7 +22,7 @@ from zraft.config.job.job_record import JobRecord
 from zraft.config.schema import scripts_of
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
-from zraft.job.checking.jobshell import lost_variables_warning
+from zraft.job.checking.job_shell import lost_variables_warning
 from zraft.named_files import is_special
 from zraft.raft.types import NodeId
 

@@ -21,12 +21,12 @@ import msgspec
 import typer
 
 from zraft import named_files
+from zraft.admin.backup import fetch_state
+from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile, Machines
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import config_here, find_config, load_config, suggesting_stale, unanswered
-from zraft.client.admin.backup import fetch_state
-from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster.backup import write_pieces
 from zraft.cluster.other_sides import refuse_restore_if_served

@@ -11,6 +11,10 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from zraft.admin.observe import drift
+from zraft.admin.observe.findings import Level, Verdict
+from zraft.admin.observe.roles import resolve_role
+from zraft.admin.observe.verdict import judge
 from zraft.cli.common import durations
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.common.status_text import Answers, block, job_of, newest_lease, predicted_host_loss, table, warnings_of
@@ -19,10 +23,6 @@ from zraft.cli.common.target import chosen, find_config, unanswered
 from zraft.cli.common.usage import JobCommand, after_dashes
 from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.survey import ask_patiently, processes_behind
-from zraft.client.observe import drift
-from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.roles import resolve_role
-from zraft.client.observe.verdict import judge
 from zraft.client.transport.status import (
     about_old_leader,
     ask_all,
@@ -36,7 +36,7 @@ from zraft.job.state.runs import run_of
 from zraft.job.state.standbys import conditions_of
 from zraft.supervisor import unlisted_members
 from zraft.text import ascii_json, one_line, wants_colour
-from zraft.wire import splitbrain
+from zraft.wire import split_brain
 from zraft.wire.fitness import rank_of, rank_word, why_not_fit
 from zraft.wire.generations import ORIGINAL
 from zraft.wire.names import present
@@ -149,7 +149,7 @@ def status(
         answers = ask_statuses(config, [node], entry_count, settings=True, timeout_s=timeout)
         needs_standbys = json and _has_power_off(answers[node])
         all_answers = ask_all(config)[1] if needs_standbys else answers
-    splitbrain.forget()  # The output reports a split brain itself, so no warning follows it.
+    split_brain.forget()  # The output reports a split brain itself, so no warning follows it.
     answers = drift.with_warnings(config, answers)
     if json:
         print(as_json(config, answers, with_log=log is not None, verdict=verdict, all_answers=all_answers))

@@ -13,20 +13,20 @@ from typing import Any
 
 import zmq
 
+from zraft.admin.job.history import JobRun, read_job_runs
+from zraft.admin.observe.findings import Level, Verdict
+from zraft.admin.observe.notice_words import Messages
+from zraft.admin.observe.notices import Notices, Sight, Stage, sight_of
 from zraft.cli.common.target import find_coming, places
 from zraft.cli.common.watch_command import CommandRunner, Occasion, now_ms
 from zraft.cli.survey import ask_patiently, processes_behind
-from zraft.client.job.history import JobRun, read_job_runs
-from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.notice_words import Messages
-from zraft.client.observe.notices import Notices, Sight, Stage, sight_of
 from zraft.client.transport.kept_channels import Kept
 from zraft.config import Config
 from zraft.errors import AccessDenied, ClusterReplaced, ConfigError, ZraftError
-from zraft.job.state.jobstate import job_state
+from zraft.job.state.job_state import job_state
 from zraft.text import one_line
-from zraft.wire import splitbrain
-from zraft.wire.jobstop import StopView
+from zraft.wire import split_brain
+from zraft.wire.job_stop import StopView
 
 LOOK_EVERY_MS = 500
 COMMAND_LIMIT_MS = 20_000
@@ -108,7 +108,7 @@ class WatchedCluster:
             return _out_of_reach(f"there is no {places(self._config_file)[0]} yet")
         self._config, answers = ask_patiently(self._config, 0, self._timeout_s)
         self._stop = job_state(answers).stop
-        splitbrain.forget()  # The watch reports a split brain itself, so no warning follows at its end.
+        split_brain.forget()  # The watch reports a split brain itself, so no warning follows at its end.
         return sight_of(answers, processes_behind(self._config, answers))
 
 

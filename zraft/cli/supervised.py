@@ -3,7 +3,7 @@
 import os
 from collections.abc import Mapping
 
-from zraft.client.observe.verdict import ProcessState
+from zraft.admin.observe.verdict import ProcessState
 from zraft.config import Config
 from zraft.errors import ZraftError
 from zraft.raft.types import NodeId

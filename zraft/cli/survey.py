@@ -1,8 +1,8 @@
 """Gathers the statuses from which ``zraft status`` and its watch judge the health of the cluster."""
 
+from zraft.admin.observe.verdict import Processes
 from zraft.cli.common.status_text import Answers
 from zraft.cli.supervised import processes as ask_supervisor
-from zraft.client.observe.verdict import Processes
 from zraft.client.transport.status import TIMEOUT_S, ask_all, ask_statuses, grown
 from zraft.config import Config
 from zraft.errors import KeyRefused

@@ -11,12 +11,12 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.tokens import LASTS_S, Token, looks_like_token, name_of, read_token
 from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line, grid
 from zraft.cli.common.token_text import token_keys, warning
-from zraft.client.admin.tokens import LASTS_S, Token, looks_like_token, name_of, read_token
 from zraft.client.client import Client
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, NotFound

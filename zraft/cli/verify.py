@@ -5,11 +5,11 @@ from typing import Annotated
 import msgspec
 import typer
 
+from zraft.admin import verification
 from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line, grid
-from zraft.client.admin import verification
 from zraft.errors import StorageError, Unavailable
 from zraft.text import ascii_json, one_line
 from zraft.wire.comparison import Verification

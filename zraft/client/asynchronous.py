@@ -32,7 +32,7 @@ from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site
 from zraft.client.patterns.other_work import leaving
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
-from zraft.client.querywatch import Following
+from zraft.client.query_watch import Following
 from zraft.client.watches import Backlog, Revisions, Watch
 from zraft.config import Config, Limits
 from zraft.errors import InvalidRequest, Unavailable
@@ -42,7 +42,7 @@ from zraft.system.host import this_process
 from zraft.wire.requests import Header, Status
 
 if TYPE_CHECKING:  # Most programs need none of these, and start faster without them.
-    from zraft.client.asyncparts import (
+    from zraft.client.async_parts import (
         AsyncCatalogClient,
         AsyncEscortClient,
         AsyncHistoryClient,
@@ -74,42 +74,42 @@ class AsyncClient:
     @functools.cached_property
     def history(self) -> "AsyncHistoryClient":
         """The API for past elections, leaders and events."""
-        from zraft.client.asyncparts import AsyncHistoryClient  # noqa: PLC0415
+        from zraft.client.async_parts import AsyncHistoryClient  # noqa: PLC0415
 
         return AsyncHistoryClient(self._part.history)
 
     @functools.cached_property
     def catalog(self) -> "AsyncCatalogClient":
         """The API of the catalog: brokers, topics, partitions and producers."""
-        from zraft.client.asyncparts import AsyncCatalogClient  # noqa: PLC0415
+        from zraft.client.async_parts import AsyncCatalogClient  # noqa: PLC0415
 
         return AsyncCatalogClient(self._part.catalog)
 
     @functools.cached_property
     def escort(self) -> "AsyncEscortClient":
         """The API of the escort, a demo that moves the nodes in formation on a plane."""
-        from zraft.client.asyncparts import AsyncEscortClient  # noqa: PLC0415
+        from zraft.client.async_parts import AsyncEscortClient  # noqa: PLC0415
 
         return AsyncEscortClient(self._part.escort)
 
     @functools.cached_property
     def keys(self) -> "AsyncKeysClient":
         """The keys of the clients of an encrypted cluster."""
-        from zraft.client.asyncparts import AsyncKeysClient  # noqa: PLC0415
+        from zraft.client.async_parts import AsyncKeysClient  # noqa: PLC0415
 
         return AsyncKeysClient(self._part.keys)
 
     @functools.cached_property
     def members(self) -> "AsyncMembersClient":
         """The members of the cluster."""
-        from zraft.client.asyncparts import AsyncMembersClient  # noqa: PLC0415
+        from zraft.client.async_parts import AsyncMembersClient  # noqa: PLC0415
 
         return AsyncMembersClient(self._part.members)
 
     @functools.cached_property
     def leases(self) -> "AsyncLeaseClient":
         """The leases of the key-value store; `lease` is all that most programs need."""
-        from zraft.client.asyncparts import AsyncLeaseClient  # noqa: PLC0415
+        from zraft.client.async_parts import AsyncLeaseClient  # noqa: PLC0415
 
         return AsyncLeaseClient(self._part.leases)
 

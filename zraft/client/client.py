@@ -23,9 +23,9 @@ from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, operation, submitting
 from zraft.client.kv import KeyValueClient
-from zraft.client.leaseclient import LeaseClient
+from zraft.client.lease_client import LeaseClient
 from zraft.client.leases import Lease
-from zraft.client.lockholders import Contender, contenders
+from zraft.client.lock_holders import Contender, contenders
 from zraft.client.locks import Election, Lock
 from zraft.client.members import MembersClient
 from zraft.client.transport.leader_request import LeaderClient
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from zraft.client.patterns.once import Once
     from zraft.client.patterns.semaphore import Semaphore
     from zraft.client.patterns.singleton import Singleton
-    from zraft.client.querywatch import QueryWatch
+    from zraft.client.query_watch import QueryWatch
     from zraft.machines.replicated.base import Replicated
 
 Result = TypeVar("Result")
@@ -399,7 +399,7 @@ class Client:
 
     def watch_query(self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes) -> "QueryWatch[Any]":
         """Watch a query's answer as it changes: iterate over it, or wait for it. The parameters are as for `query`."""
-        from zraft.client.querywatch import QueryWatch  # noqa: PLC0415
+        from zraft.client.query_watch import QueryWatch  # noqa: PLC0415
 
         return QueryWatch(self._caller, *checked(machine, query, read, "query"))
 

@@ -121,7 +121,7 @@ class MembersClient:
         if not wait:
             self._send(DrainRequest(0, node, True))
             return self.list()
-        from zraft.client.job import readywait  # noqa: PLC0415 - other programs start faster without it
+        from zraft.client.observe import ready_wait  # noqa: PLC0415 - other programs start faster without it
         from zraft.client.observe.finish_watch import stop_grace_s  # noqa: PLC0415 - as above
 
         if timeout_s is not None and not (isinstance(timeout_s, int | float) and timeout_s > 0):
@@ -129,11 +129,11 @@ class MembersClient:
         began = monotonic()
         self.list()  # Finds the members that the configuration lacks.
         statuses = self._statuses()
-        is_standby = readywait.is_standby(node, statuses)
-        until = began + (timeout_s or readywait.TIMEOUT_S + stop_grace_s(statuses))
+        is_standby = ready_wait.is_standby(node, statuses)
+        until = began + (timeout_s or ready_wait.TIMEOUT_S + stop_grace_s(statuses))
         self._send(DrainRequest(0, node, True))
         if not is_standby:  # A standby does not run the job, so there is no move to wait for.
-            readywait.await_drain(self._statuses, began, until, node, on_note or logging.getLogger(__name__).warning)
+            ready_wait.await_drain(self._statuses, began, until, node, on_note or logging.getLogger(__name__).warning)
         return self.list()
 
     def _statuses(self) -> dict[NodeId, Status | None]:

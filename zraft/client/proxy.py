@@ -15,7 +15,7 @@ import msgspec
 from zraft.client.calls.arguments import machine_name
 from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
-from zraft.client.querywatch import Following, QueryWatch
+from zraft.client.query_watch import Following, QueryWatch
 from zraft.errors import WrongArgument
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.interface import as_watched, interface_of

@@ -6,7 +6,7 @@ from functools import partial
 from itertools import chain
 from typing import IO
 
-from zraft.client.admin.backup import fetch_state
+from zraft.admin.backup import fetch_state
 from zraft.config import Config
 from zraft.raft.types import NodeId, Snapshot
 from zraft.storage.segments import SECTOR_BYTES

@@ -12,8 +12,8 @@ from functools import partial
 from typing import Any
 
 from zraft import config as configuration
-from zraft.client.observe.roles import resolve_role, resolve_roles
-from zraft.client.observe.verdict import groups_of
+from zraft.admin.observe.roles import resolve_role, resolve_roles
+from zraft.admin.observe.verdict import groups_of
 from zraft.client.transport.status import ask_all, ask_nodes
 from zraft.cluster.launch import patience_s
 from zraft.cluster.stop_request import stop_grace_s

@@ -18,7 +18,7 @@ from zraft.config.job.job_record import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.machine_list import Choice
 from zraft.config.node_list import with_gateways
-from zraft.config.projectpaths import FileBase
+from zraft.config.project_paths import FileBase
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.files import replace_text

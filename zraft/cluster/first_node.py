@@ -12,7 +12,7 @@ import time
 import msgspec
 
 from zraft import config
-from zraft.client.admin.tokens import LASTS_S, Token, name_of
+from zraft.admin.tokens import LASTS_S, Token, name_of
 from zraft.cluster.host import Machine
 from zraft.cluster.run_directory import MEMBERS, SECRET
 from zraft.config import Config

@@ -13,8 +13,8 @@ from zraft.config.job.edit import NONE, JobEdit
 from zraft.config.job.hook_list import SHORT_LIMITS, with_scripts
 from zraft.config.schema import Election, Heartbeat
 from zraft.errors import ConfigError, ZraftError
-from zraft.floatingip.address import FloatingIp, own_macs, parse_all, read_interfaces
-from zraft.floatingip.address_error import AddressError
+from zraft.floating_ip.address import FloatingIp, own_macs, parse_all, read_interfaces
+from zraft.floating_ip.address_error import AddressError
 from zraft.system.neighbours import in_use
 from zraft.system.procfs import status_fields
 

@@ -29,8 +29,8 @@ from zraft.config.secret import write_secret
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
 from zraft.files import why_unwritable
-from zraft.floatingip.address import FloatingIp
-from zraft.job.checking.jobshell import record_of
+from zraft.floating_ip.address import FloatingIp
+from zraft.job.checking.job_shell import record_of
 from zraft.keys import KeyPair
 from zraft.raft.types import Endpoints, NodeId
 from zraft.system.ports import bind_error, describe_holder

@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable, Mapping
 
 from zraft import config
-from zraft.client.admin.tokens import Token, ask_to_join
+from zraft.admin.tokens import Token, ask_to_join
 from zraft.client.client import Client
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster import file_flags, launch, own_machines, resize
@@ -25,7 +25,7 @@ from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
 from zraft.job import saving, start_notes
-from zraft.job.checking.jobshell import record_of
+from zraft.job.checking.job_shell import record_of
 from zraft.job.state import addresses
 from zraft.keys import pair_of
 from zraft.raft.types import NodeId

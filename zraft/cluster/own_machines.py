@@ -30,7 +30,7 @@ def check_machines(settings: Config, choice: Choice, environment: Mapping[str, s
     classes = ", ".join(settings.machines.values())
     try:
         done = subprocess.run(
-            [sys.executable, "-m", "zraft.node.loadcheck"],
+            [sys.executable, "-m", "zraft.node.load_check"],
             input=json.dumps(msgspec.to_builtins(settings)).encode(),
             env=with_own_code(environment),
             stdout=subprocess.PIPE,

@@ -20,8 +20,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from zraft.client.job.readywait import POLL_S, is_involved
-from zraft.client.observe import drift
+from zraft.admin.observe import drift
+from zraft.client.observe.ready_wait import POLL_S, is_involved
 from zraft.client.transport.status import ask_statuses
 from zraft.cluster.faults import rows_of
 from zraft.cluster.job import old_services

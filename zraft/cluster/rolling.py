@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable, Iterator
 
-from zraft.client.admin.verification import verify
+from zraft.admin.verification import verify
 from zraft.client.transport.status import ask_all, ask_statuses, is_removed
 from zraft.cluster.note import Note
 from zraft.cluster.stop_request import ask_to_stop

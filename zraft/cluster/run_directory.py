@@ -30,8 +30,8 @@ from zraft.config.job.job_record import JOB_RECORD
 from zraft.config.machine_list import Choice
 from zraft.config.node_list import NUMBERED, read_node_names
 from zraft.config.places import LOCK
+from zraft.config.project_paths import FileBase
 from zraft.config.project_record import RECORD
-from zraft.config.projectpaths import FileBase
 from zraft.errors import ConfigError
 from zraft.files import Lock, make_directory, replace_text
 from zraft.job import bundled
@@ -39,7 +39,7 @@ from zraft.raft.types import NodeId
 from zraft.storage.data_directory import RECOVERING, RESTORING
 from zraft.supervisor.control import listens
 from zraft.system.modes import lacks_modes
-from zraft.system.socketpaths import describe_unseen
+from zraft.system.socket_paths import describe_unseen
 
 NODES_DEFAULT = 3
 NODES_MAX = 9

@@ -14,10 +14,10 @@ Read the modules in this order:
 * `env_file`: the syntax of files with variables.
 * `settings`: merges the sources and checks each value.
 * `typos`: which unknown options a command may ignore.
-* `upoptions`: the flags and defaults that ``zraft cluster up`` passes to its nodes.
+* `up_options`: the flags and defaults that ``zraft cluster up`` passes to its nodes.
 * `endpoints`: checks endpoints and makes paths absolute.
 * `places`: where commands find the configuration by default.
-* `projectpaths`: where relative paths start, and how paths are saved.
+* `project_paths`: where relative paths start, and how paths are saved.
 * `project_record`: how a run directory that was moved finds its project again.
 * `socket_place`: moves sockets out of a directory that cannot hold them.
 * `validation`: checks values against each other.

@@ -9,7 +9,7 @@ import msgspec
 
 from zraft.config.environment import read_env_file, read_text
 from zraft.config.schema import OPTIONS, PROGRAMS, SHARED_SECTIONS, Config, HookCheck, HookProgram
-from zraft.config.upoptions import DEFAULT_OF_UP
+from zraft.config.up_options import DEFAULT_OF_UP
 from zraft.config.yaml_reader import Place, read
 from zraft.errors import ConfigError
 from zraft.raft.types import NodeId

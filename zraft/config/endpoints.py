@@ -11,7 +11,7 @@ import re
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
-from zraft.system.socketpaths import is_moved, short_path
+from zraft.system.socket_paths import is_moved, short_path
 
 SOCKET_PATH_BYTES_MAX = 100
 PATH_KEYS = frozenset(("storage.directory", "log.directory", "membership.file", "security.secret_file"))

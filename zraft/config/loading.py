@@ -18,10 +18,10 @@ from zraft.config.environment import (
     priority,
     read_text,
 )
-from zraft.config.projectpaths import Base, FileBase
+from zraft.config.project_paths import Base, FileBase
 from zraft.config.schema import OPTIONS, Config, Node
 from zraft.config.settings import Layer, Settings
-from zraft.config.upoptions import Additions
+from zraft.config.up_options import Additions
 from zraft.config.yaml_reader import Document, read
 from zraft.errors import ConfigError
 from zraft.keys import is_secret

@@ -13,7 +13,7 @@ import msgspec
 from zraft.config.edit import with_option
 from zraft.config.environment import MACHINES
 from zraft.config.loading import load
-from zraft.config.projectpaths import LOST, FileBase
+from zraft.config.project_paths import LOST, FileBase
 from zraft.config.schema import Config, Modules
 from zraft.config.settings import CLASS_PATH, MACHINE_NAME
 from zraft.errors import ConfigError

@@ -17,7 +17,7 @@ import msgspec
 
 from zraft.config import endpoints
 from zraft.config.environment import PREFIX, nearest
-from zraft.config.projectpaths import Base
+from zraft.config.project_paths import Base
 from zraft.config.schema import OPTIONS, PROGRAMS, RETRIED_EVENTS, SECTIONS, Config, HookCheck, HookProgram, Node
 from zraft.config.typos import is_misplaced, may_affect_connection
 from zraft.config.yaml_reader import Place, missing_space, read

@@ -18,7 +18,7 @@ from zraft.errors import ConfigError
 from zraft.files import Lock, make_directory
 from zraft.raft.types import NodeId
 from zraft.system.modes import is_private, lacks_modes
-from zraft.system.socketpaths import MOVED, is_listening
+from zraft.system.socket_paths import MOVED, is_listening
 
 _ENDS = ("peer", "client", "events")
 _UNSUPPORTED = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EPERM, errno.EINVAL, errno.EIO)

@@ -6,7 +6,7 @@ A gateway *speaks for* one node, or for whichever node leads: its status, probes
 Starting:
 
 * `server` runs the gateway. `settings` has its options, and `variables` its environment variables.
-* `waitingroom` answers at the port while the gateway waits for its cluster.
+* `waiting_room` answers at the port while the gateway waits for its cluster.
 
 The way of a request, from the socket inwards:
 

@@ -22,7 +22,7 @@ from zraft.errors import Unavailable
 from zraft.gateway.shared import Shared
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
-from zraft.wire.sides import leading, split_brain
+from zraft.wire.sides import leading, rival_sides
 
 THREADS = 8
 """How many requests to nodes that need a thread can be in flight."""
@@ -107,7 +107,7 @@ class Backend:
         """Ask all nodes for their status, and update `config` to the current members."""
         latest_config, answers = await self.run(ask_all, self.config)
         leader = leading({name: status for name, status in answers.items() if status is not None})
-        if leader is not None and leader.members and not split_brain(answers):  # Leave out removed nodes.
+        if leader is not None and leader.members and not rival_sides(answers):  # Leave out removed nodes.
             answers = {name: status for name, status in answers.items() if name in leader.members}
         nodes = tuple(node for node in latest_config.nodes if node.id in answers or node.id == self.node)
         self.config = msgspec.structs.replace(latest_config, nodes=nodes)

@@ -32,7 +32,7 @@ from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend, Statuses
 from zraft.gateway.shared import Shared
 from zraft.gateway.tls import Tls
-from zraft.job.state.jobstate import Cause, Severity, job_among
+from zraft.job.state.job_state import Cause, Severity, job_among
 from zraft.job.state.metric_reasons import reason_of
 from zraft.job.state.standbys import conditions_of, troubles_of
 from zraft.raft.types import Role
@@ -40,8 +40,8 @@ from zraft.wire.comparison import Difference
 from zraft.wire.counters import WATCH, Counters, Histogram
 from zraft.wire.decoding import convert
 from zraft.wire.requests import CountersRequest, Reply, Status
-from zraft.wire.scriptlease import RunState
-from zraft.wire.sides import split_brain
+from zraft.wire.script_lease import RunState
+from zraft.wire.sides import rival_sides
 from zraft.wire.voter_count import VoterCount, voter_count
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -179,7 +179,7 @@ class _Collected(Collector):
 
 def _from_voters(count: VoterCount) -> Iterator[Metric]:
     text = "SPLIT BRAIN: whether two generations of the cluster serve."
-    yield GaugeMetricFamily("zraft_split_brain", text, bool(split_brain(count.known)))
+    yield GaugeMetricFamily("zraft_split_brain", text, bool(rival_sides(count.known)))
     text = "Whether each voter answers this gateway, and counts for a majority."
     up = GaugeMetricFamily("zraft_voter_up", text, labels=["voter"])
     for name in count.voters.names:

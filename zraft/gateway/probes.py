@@ -23,7 +23,7 @@ from fastapi import APIRouter, Query
 from fastapi.responses import JSONResponse, PlainTextResponse
 
 from zraft import __version__
-from zraft.client.observe.health import EMPTY_READ, trouble, why_not_ready
+from zraft.admin.observe.health import EMPTY_READ, trouble, why_not_ready
 from zraft.client.transport.status import TIMEOUT_S, ask_nodes, ask_statuses
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import Backend

@@ -20,14 +20,14 @@ from zraft.config.environment import TARGET_VARIABLES
 from zraft.config.job.definition import Command, Hook, Job, Mode, Script, mode_of
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.errors import ConfigError
-from zraft.floatingip.commandline import STOP_SETTING, Call
+from zraft.floating_ip.command_line import STOP_SETTING, Call
 from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.restart_policy import OnFailure, RestartPolicy
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.hooks.running.address_order import for_addresses
 from zraft.job import bundled
-from zraft.job.scriptenv import ScriptEnvironment, inherited, with_all_variables
+from zraft.job.script_env import ScriptEnvironment, inherited, with_all_variables
 from zraft.raft.types import NodeId, Term
 from zraft.system.process_tree import SignalTo
 
@@ -126,7 +126,7 @@ class Program(msgspec.Struct, frozen=True):
     @property
     def is_pipeline(self) -> bool:
         """Whether the hook is a command line with a pipeline, which has the exit code of its last program."""
-        from zraft.job.shellwords import has_pipeline  # noqa: PLC0415 - nodes start faster without it
+        from zraft.job.shell_words import has_pipeline  # noqa: PLC0415 - nodes start faster without it
 
         command = self.own_command
         if command is None or not command.program.endswith("sh"):
@@ -302,7 +302,7 @@ def _program(config: Config, event: str, found: Hook) -> Program:
 
 def _file_of(command: Command) -> str:
     """Return the file with a command's code; "" if it only names a program on the PATH."""
-    from zraft.job.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
+    from zraft.job.shell_words import code_files  # noqa: PLC0415 - nodes start faster without it
 
     files = code_files(command)
     is_on_path = len(files) == 1 and "/" not in files[0]
@@ -340,7 +340,7 @@ def run_order(
         [*program.argv, event, now.role, settings.node, str(now.term)], _environment(settings, event, seq, now), cwd
     )
     if program.signal_to is SignalTo.MAIN and not is_shown:
-        from zraft.job.shellwords import without_waiting_shell  # noqa: PLC0415 - nodes start faster without it
+        from zraft.job.shell_words import without_waiting_shell  # noqa: PLC0415 - nodes start faster without it
 
         argv = without_waiting_shell(argv)
     order: RunOrder = {

@@ -8,7 +8,7 @@ a job is   in                               by
 defined    `zraft.config.job.definition`    `Job`; `mode_of` says whether it is a service
 changed    `zraft.config.job.edit`          `JobEdit.apply`
 compared   `zraft.job.compare`              `differing_keys`
-judged     `zraft.job.state.jobstate`       `job_state`
+judged     `zraft.job.state.job_state`       `job_state`
 =========  ===============================  ===================================================
 
 The first two lie in `zraft.config`, because the loader applies flags. The steps below follow the command
@@ -19,7 +19,7 @@ The first two lie in `zraft.config`, because the loader applies flags. The steps
 `zraft.cli.common.job_options` declares the options, once for ``job set``, ``cluster up``, ``init`` and ``join``.
 `flags` decides whether a text names a file or is a line for the shell, and makes a `JobEdit`. Applied to the saved
 `Job`, that gives the new one. `checking` then looks at its files, so that a typo shows now, and not at a failover.
-`shellwords` parses the lines for the shell, and `hook_names` has the names of the hooks for messages.
+`shell_words` parses the lines for the shell, and `hook_names` has the names of the hooks for messages.
 
 2. File
 -------
@@ -36,14 +36,14 @@ lease, and `zraft.hooks.deciding.guarantee` proves that two runs never overlap.
 
 4. Guard
 --------
-With the lease, `zraft.hooks.deciding.scheduler` orders a run. `scriptenv` has found its user, directory and variables.
+With the lease, `zraft.hooks.deciding.scheduler` orders a run. `script_env` has found its user, directory and variables.
 The order goes to `zraft.hooks.guard`, a process of its own, which ends the run when the lease does, even if the node is
 dead. The follower hook then undoes what the run has started. Without a job, nodes run the samples of `bundled`.
 
 5. State
 --------
 Each node reports its newest run. `state` makes one phase and one cause of these reports, and every display starts from
-that. `zraft.client.job` asks the nodes, and stops, starts and awaits the job. `zraft.cli.job` prints the result.
+that. `zraft.admin.job` asks the nodes, and stops, starts and awaits the job. `zraft.cli.job` prints the result.
 
 Nothing here opens a socket, and this file imports nothing: commands load only what they use.
 """

@@ -21,7 +21,7 @@ from zraft.config.effective import Report, Setting
 from zraft.config.job.definition import Command, Job, ShellLine, mode_of, settings_in
 from zraft.config.places import RUN_DIRECTORY
 from zraft.config.schema import PROGRAMS
-from zraft.config.upoptions import DEFAULT_OF_UP
+from zraft.config.up_options import DEFAULT_OF_UP
 from zraft.raft.types import NodeId
 
 Values = dict[str, Any]

@@ -9,13 +9,13 @@ from shutil import which
 from typing import Literal
 
 from zraft.config.job.edit import JOB, NONE, Given, JobEdit, TypedLine
-from zraft.config.projectpaths import typed_directory, typed_path
+from zraft.config.project_paths import typed_directory, typed_path
 from zraft.config.schema import OnPowerOffFailure, OnSuccess, SignalTo, StopSignal
 from zraft.config.settings import convert, signal_name
-from zraft.config.upoptions import Step
+from zraft.config.up_options import Step
 from zraft.errors import ConfigError
-from zraft.job.checking.shellcheck import with_exec
-from zraft.job.shellwords import exec_line, is_plain_word
+from zraft.job.checking.shell_check import with_exec
+from zraft.job.shell_words import exec_line, is_plain_word
 from zraft.text import duration_s
 
 _DAY_S = 86_400

@@ -9,9 +9,9 @@ from zraft.config.job.edit import NONE
 from zraft.config.job.job_record import JobRecord
 from zraft.errors import ConfigError
 from zraft.job import compare
-from zraft.job.checking.jobshell import programs_named
+from zraft.job.checking.job_shell import programs_named
 from zraft.job.compare import Values
-from zraft.job.shellwords import simple_commands
+from zraft.job.shell_words import simple_commands
 
 
 class Difference(NamedTuple):

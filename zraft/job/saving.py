@@ -13,9 +13,9 @@ from zraft.config.job.definition import Job
 from zraft.config.job.edit import NONE, JobEdit
 from zraft.config.job.hook_list import with_scripts
 from zraft.config.loading import load_file_alone
-from zraft.config.projectpaths import LOST
+from zraft.config.project_paths import LOST
 from zraft.config.schema import PROGRAMS
-from zraft.config.upoptions import Additions, Step, steps_of
+from zraft.config.up_options import Additions, Step, steps_of
 from zraft.job.hook_names import hook_name
 
 _NAMES = {

@@ -17,12 +17,12 @@ from zraft.config.job.edit import NONE, JobEdit
 from zraft.config.job.job_record import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.project_record import find_home
-from zraft.config.upoptions import steps_of
+from zraft.config.up_options import steps_of
 from zraft.job import bundled
-from zraft.job.checking.jobshell import programs_named
+from zraft.job.checking.job_shell import programs_named
 from zraft.job.hook_names import hook_name
-from zraft.job.scriptenv import ScriptEnvironment
-from zraft.job.shellwords import code_files, simple_commands
+from zraft.job.script_env import ScriptEnvironment
+from zraft.job.shell_words import code_files, simple_commands
 from zraft.system.links import is_below
 
 _Script = Hook | Check

@@ -20,7 +20,7 @@ from itertools import chain
 
 import msgspec
 
-from zraft.machines.snapshotmarks import BY_VALUE, UNCOMPARED
+from zraft.machines.snapshot_marks import BY_VALUE, UNCOMPARED
 
 PICKLE = re.compile(rb"\x80[\x02-\x05]")
 """How the protocols of Python 3 begin."""

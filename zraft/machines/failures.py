@@ -12,7 +12,7 @@ import sys
 from traceback import walk_stack
 
 from zraft.errors import UnfitMachine, ZraftError
-from zraft.machines.errortext import text_of
+from zraft.machines.error_text import text_of
 from zraft.machines.feature_level import OWN_MACHINES
 from zraft.machines.machine import ScheduledCommand
 from zraft.text import one_line

@@ -28,7 +28,7 @@ from zraft.machines.user.chunks import chunks_of, restore
 from zraft.machines.user.versions import OwnMachines
 from zraft.raft.types import Index, Membership, NodeId, Term
 from zraft.wire.decoding import lazy_decoder
-from zraft.wire.scriptlease import LeaseState
+from zraft.wire.script_lease import LeaseState
 
 PIECE_BYTES_MAX = 256 << 10
 """Length of the pieces in which `write_snapshot` yields the stream."""

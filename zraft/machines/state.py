@@ -90,7 +90,7 @@ from zraft.wire.requests import (
     OwnedSessionChange,
     SessionChange,
 )
-from zraft.wire.scriptlease import LeaseState
+from zraft.wire.script_lease import LeaseState
 
 OWN_SESSION = 0
 """The session of commands that the cluster itself proposes; no client has it."""

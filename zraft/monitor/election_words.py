@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from zraft.client.observe.leaderperiods import JudgedPeriod
+from zraft.client.observe.leader_periods import JudgedPeriod
 from zraft.raft.transfer_reason import TransferReason
 from zraft.raft.types import Cause, NodeId
 

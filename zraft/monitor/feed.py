@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol
 import msgspec
 import zmq
 
-from zraft.client.observe.eventlog import completed, read_past
+from zraft.client.observe.event_log import completed, read_past
 from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config

@@ -17,7 +17,7 @@ from zraft.raft.types import Index, NodeId, Term
 from zraft.text import one_line
 from zraft.wire.events import Event
 from zraft.wire.requests import EntryView
-from zraft.wire.scriptlease import kind_word
+from zraft.wire.script_lease import kind_word
 
 NEWEST = 24
 """How many entries are read at the end of a log."""

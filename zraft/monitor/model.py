@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from zraft.admin.observe.findings import Level, Verdict
+from zraft.admin.observe.verdict import ProcessState, groups_of, judge
 from zraft.client.observe.elections import ElectionRecord, merged_elections
-from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.leaderperiods import JudgedPeriod, judged_periods
-from zraft.client.observe.verdict import ProcessState, groups_of, judge
+from zraft.client.observe.leader_periods import JudgedPeriod, judged_periods
 from zraft.client.transport.status import newest
 from zraft.monitor.cluster_view import ClusterView, Row
 from zraft.monitor.feed_events import OWN_TYPES, FeedBody, GoneEvent, LogPart, SupervisorEvent, feed_body
@@ -39,7 +39,7 @@ from zraft.wire.event_types import (
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.script_exit import Result, ScriptExit
-from zraft.wire.scriptlease import ScriptRun
+from zraft.wire.script_lease import ScriptRun
 from zraft.wire.voter_count import voter_count
 
 EVENTS_MAX = 3_000

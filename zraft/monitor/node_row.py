@@ -12,19 +12,19 @@ the job, and its `told` is what the node has reported of that run.
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from zraft.client.observe.roles import role_word
-from zraft.client.observe.verdict import ProcessState, brief
+from zraft.admin.observe.roles import role_word
+from zraft.admin.observe.verdict import ProcessState, brief
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.job.state.finishing import progress_text
-from zraft.job.state.jobstate import Cause, JobState, Phase, Severity, job_among
+from zraft.job.state.job_state import Cause, JobState, Phase, Severity, job_among
 from zraft.job.state.runs import Run, run_of
 from zraft.job.state.standbys import conditions_of, priorities_differ, troubles_of
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import RunState
-from zraft.wire.sides import main_side, split_brain
-from zraft.wire.splitbrain import SPLIT_BRAIN
+from zraft.wire.script_lease import RunState
+from zraft.wire.sides import main_side, rival_sides
+from zraft.wire.split_brain import SPLIT_BRAIN
 from zraft.wire.voter_count import OTHER_GENERATION, STAYS_OUT, VoterCount
 
 _FAILED_FOR_MS = 300_000
@@ -192,7 +192,7 @@ def _after_recovery(status: Status, cluster: Cluster) -> _Summary | None:
     state = "LEADER" if status.role == Role.LEADER else role_word(status.role)
     if status.stays_out:
         return _Summary("!", STAYS_OUT, "not serving; see zraft status")
-    if split_brain(cluster.statuses):
+    if rival_sides(cluster.statuses):
         side = f": side of {status.leader}" if status.leader else ""
         return _Summary("!", state, f"{SPLIT_BRAIN}{side}")
     has_log = status.last_index != 0

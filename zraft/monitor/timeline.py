@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from zraft.client.job.power_offs import PowerOff, PowerOffResult
-from zraft.client.observe.leaderperiods import JudgedPeriod, LeaderPeriod, judged_periods
-from zraft.client.observe.verdict import brief, groups_of
+from zraft.admin.job.power_offs import PowerOff, PowerOffResult
+from zraft.admin.observe.verdict import brief, groups_of
+from zraft.client.observe.leader_periods import JudgedPeriod, LeaderPeriod, judged_periods
 from zraft.config.job.definition import SHELL
 from zraft.job.state.finishing import cause_text, end_remark
 from zraft.monitor.election_words import leader_fate, vote_count

@@ -2,7 +2,7 @@
 
 * `actor`: the event loop; start there.
 * `requests`: serves the client socket. `release_link` adds the job's release to a status.
-* `hooks`: passes the results of hooks and checks to the replica. `preflightwatch` checks that the job could start, and
+* `hooks`: passes the results of hooks and checks to the replica. `preflight_watch` checks that the job could start, and
   `job_restart` serves ``zraft job restart``.
 * `health`: the process's part of the status. `housekeeping` does the periodic work, and `clean_stop` ends the loop.
 * `assembly`: builds all these, with parts from `bootstrap`. `server` runs the process.
@@ -10,7 +10,7 @@
 * `network`, `disk` and `reporting`: the packages for sockets, for blocking writes, and for logs and metrics.
 * `identical`: starts one of several identical replicas, as in containers. It takes a directory of the `volume`, and
   waits in the `lobby` for a cluster.
-* `loadcheck`: a program of its own, which tries whether a node could load the user's classes.
+* `load_check`: a program of its own, which tries whether a node could load the user's classes.
 
 No decision of the Raft protocol is made here. Those are in `zraft.raft`, and `zraft.replica` carries them out; the
 simulator runs both without this package.

@@ -16,7 +16,7 @@ from zraft.hooks.checking import host_loss as host_losses
 from zraft.hooks.deciding.previous_runs import LOCK
 from zraft.hooks.running.foreign_processes import ForeignProcessWatch
 from zraft.hooks.running.guard_process import GuardProcess
-from zraft.job.checking.startcheck import with_bundled
+from zraft.job.checking.start_check import with_bundled
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import mount, size_describers
 from zraft.node import bootstrap

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from loguru import logger
 
 from zraft import __version__
-from zraft.config import Config, Node, upoptions
+from zraft.config import Config, Node, up_options
 from zraft.config.endpoints import is_private
 from zraft.config.job.definition import Job, Script
 from zraft.config.secret import exposure, node_secret
@@ -26,9 +26,9 @@ from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.hooks.checking import host_loss
 from zraft.hooks.deciding.health_check import CheckSettings, HealthCheck
 from zraft.job import bundled
-from zraft.job.checking import jobshell, summary
-from zraft.job.checking.startcheck import check_hooks
-from zraft.job.scriptenv import ScriptEnvironment, env_files
+from zraft.job.checking import job_shell, summary
+from zraft.job.checking.start_check import check_hooks
+from zraft.job.script_env import ScriptEnvironment, env_files
 from zraft.keys import KeyPair
 from zraft.machines.machine import StateMachine
 from zraft.machines.state import Machines
@@ -46,13 +46,13 @@ from zraft.storage import generation_file, version_file
 from zraft.storage.data_directory import has_log, refuse_if_unfinished, start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
-from zraft.wire import names, splitbrain
+from zraft.wire import names, split_brain
 from zraft.wire.generations import UNMARKED, Mark
 from zraft.wire.sockets import own_address
 
 if TYPE_CHECKING:
-    from zraft.floatingip.watch import LinkWatch
-    from zraft.node.preflightwatch import PreflightWatch
+    from zraft.floating_ip.watch import LinkWatch
+    from zraft.node.preflight_watch import PreflightWatch
 
 LOOKUP_AGAIN_S = 2.0
 """How long to wait for a name server, or before asking it again."""
@@ -142,7 +142,7 @@ def link_watch(config: Config) -> "LinkWatch | None":
     """Return the watch of the node's floating IPs; None if its job has none to watch."""
     if (call := Job.of(config.hooks).floating_ips) is None or not call.expires:
         return None
-    from zraft.floatingip.watch import LinkWatch  # noqa: PLC0415 - other nodes start faster without it
+    from zraft.floating_ip.watch import LinkWatch  # noqa: PLC0415 - other nodes start faster without it
 
     return LinkWatch(call)
 
@@ -156,7 +156,7 @@ def preflight_watch(config: Config) -> "PreflightWatch | None":
     if script is None and not files:
         return None
     from zraft.hooks.checking.preflight import Needs  # noqa: PLC0415 - other nodes start faster without these
-    from zraft.node.preflightwatch import PreflightWatch  # noqa: PLC0415
+    from zraft.node.preflight_watch import PreflightWatch  # noqa: PLC0415
 
     job = None if script is None else Needs.of(config, script)
     power_off = config.hooks.program("power_off")
@@ -247,8 +247,8 @@ def check_scripts(config: Config) -> None:
         logger.warning("{}", warning)
     if errors:
         raise ConfigError(*errors)
-    if upoptions.VARIABLE not in os.environ:  # `zraft cluster up` says this once for all its nodes.
-        for warning in jobshell.start_warnings(config, os.environ):
+    if up_options.VARIABLE not in os.environ:  # `zraft cluster up` says this once for all its nodes.
+        for warning in job_shell.start_warnings(config, os.environ):
             logger.warning("{}", warning)
     for line in (*summary.start_lines(config, is_for_log=True), *host_loss.start_lines(config)):
         logger.info("{}", line)
@@ -309,7 +309,7 @@ def check_repairable(raft: Raft, storage: Storage) -> None:
     current = raft.memberships.current
     if raft.lacks_entries and not {*current.voters, *current.outgoing} - {raft.id}:
         recover_advice = "" if raft.settings.endpoints is None else ", or go on without them (zraft cluster recover)"
-        refill_advice = splitbrain.refill(raft.id, "another member", has_joined_hosts=raft.settings.is_joined_host)
+        refill_advice = split_brain.refill(raft.id, "another member", has_joined_hosts=raft.settings.is_joined_host)
         raise StorageError(
             f"{storage}: acknowledged entries up to {raft.acknowledged.index} of term {raft.acknowledged.term} are"
             " lost, and there is no other voter to send them; if this data is from before other hosts joined:"

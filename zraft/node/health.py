@@ -24,7 +24,7 @@ from zraft.node.reporting.turn_times import TurnTimes
 from zraft.raft.types import FEATURE_LEVEL
 from zraft.wire import names
 from zraft.wire.confidential import Confidential
-from zraft.wire.scriptlease import HostLoss
+from zraft.wire.script_lease import HostLoss
 from zraft.wire.slowness import describe_slowness
 
 STATUS_EVERY_MS = 1_000

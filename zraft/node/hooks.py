@@ -24,7 +24,7 @@ from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.hooks.programs import HookSettings, hook_settings
 from zraft.hooks.running.guard_reports import Failed, GuardReport, Started
-from zraft.job.checking.jobshell import node_warnings
+from zraft.job.checking.job_shell import node_warnings
 from zraft.node import bootstrap
 from zraft.node.reporting import log_sinks
 from zraft.node.reporting.event_file import EventFile

@@ -17,7 +17,7 @@ from zraft.config.secret import node_keyring
 from zraft.discovery.bootstrap import Identity, Terms
 from zraft.discovery.members import node_of
 from zraft.errors import ConfigError
-from zraft.job.checking.startcheck import with_bundled
+from zraft.job.checking.start_check import with_bundled
 from zraft.machines.registry import mount
 from zraft.node import bootstrap, server, volume
 from zraft.node.lobby import wait_for_cluster

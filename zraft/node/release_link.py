@@ -26,7 +26,7 @@ def release_name(script: Hook, config_path: str) -> str | None:
     code. A link does not count if its target has the same name, as with ``/bin``, or if its target holds the
     configuration.
     """
-    from zraft.job.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
+    from zraft.job.shell_words import code_files  # noqa: PLC0415 - nodes start faster without it
 
     config_file = Path(os.path.realpath(config_path))
     cwd = Path(script.cwd or config_file.parent)

@@ -9,7 +9,7 @@ import msgspec
 from zraft.config import Config
 from zraft.config.effective import Report, settings_of
 from zraft.discovery.twins import Process
-from zraft.job.scriptenv import env_files
+from zraft.job.script_env import env_files
 from zraft.machines.keys import rights
 from zraft.node import job_restart
 from zraft.node.hooks import Scripts

@@ -72,7 +72,7 @@ class EntryKind(IntEnum):
     OFFICE = 4
     """The name of `SCRIPT_LEASE` in ``zraft log show --json``."""
     SCRIPT_LEASE = OFFICE
-    """A change of the script lease; see `wire.scriptlease`. The core does not read it."""
+    """A change of the script lease; see `wire.script_lease`. The core does not read it."""
     TICK = 5
     """Changes only the cluster time: appended when data is due to expire and nothing else is written. With `data`, a
     `wire.comparison.DigestOrder`, it marks the place at which nodes compare their states."""

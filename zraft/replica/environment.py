@@ -21,7 +21,7 @@ from zraft.wire.comparison import Digests
 from zraft.wire.events import Publisher
 from zraft.wire.generations import Generation
 from zraft.wire.requests import Reply
-from zraft.wire.scriptlease import PeerMessage
+from zraft.wire.script_lease import PeerMessage
 
 Random = random.Random
 """A seeded generator. The core and the replica have no other source of randomness."""

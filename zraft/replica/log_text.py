@@ -21,11 +21,11 @@ from zraft.wire.event_types import (
     TransferEvent,
     VoteEvent,
 )
-from zraft.wire.jobstop import Start, Stop, StopProved
+from zraft.wire.job_stop import Start, Stop, StopProved
 from zraft.wire.requests import Batch, EntryView, OwnedSessionChange, Status
 from zraft.wire.script_exit import ExitReason, Result, result_of
-from zraft.wire.scriptlease import Drain, LeaseChange, ScriptLease
-from zraft.wire.scriptlease import read_entry as read_lease_entry
+from zraft.wire.script_lease import Drain, LeaseChange, ScriptLease
+from zraft.wire.script_lease import read_entry as read_lease_entry
 from zraft.wire.transfer_words import classified, sentence_of
 
 COMMANDS_SHOWN_MAX = 3

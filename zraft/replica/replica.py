@@ -68,7 +68,7 @@ from zraft.wire.requests import (
     StatusRequest,
     VerifyRequest,
 )
-from zraft.wire.scriptlease import NO_SECRET, Notice, PeerMessage
+from zraft.wire.script_lease import NO_SECRET, Notice, PeerMessage
 from zraft.wire.transfer_words import STOPPING
 
 ROUNDS_LOST_EVERY_MS = 10_000.0

@@ -26,7 +26,7 @@ Reading order
    watches.
 10. `disasters` recovers nodes of a second cluster, and `generations` checks that old and new data never mix.
 11. `own` tests a user's state machine.
-12. `rest` checks that hooks stop restarting. `explorer` visits every order of events for the script lease.
+12. `rest` checks that hooks stop restarting.
 13. `jobs` compares the health status that ``zraft status`` reports with what a user's job really does.
 14. `power_off` has a cluster with a power-off hook.
 

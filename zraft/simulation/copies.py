@@ -21,7 +21,7 @@ from zraft.simulation.durable import Durable
 from zraft.simulation.node import Process, SimulatedNode
 from zraft.simulation.timeline import chance
 from zraft.simulation.violation import Violation
-from zraft.wire.scriptlease import PeerMessage
+from zraft.wire.script_lease import PeerMessage
 
 ABSENCE_SPANS = 4
 """How many times longer than other faults a clone or its original stays away. That is long enough for a move."""

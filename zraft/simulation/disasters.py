@@ -43,7 +43,7 @@ from zraft.storage.data_directory import create_from_snapshot, describe_snapshot
 from zraft.storage.wal import Storage
 from zraft.storage.write_queue import Draft
 from zraft.wire.generations import UNMARKED, Mark, MemberHost
-from zraft.wire.splitbrain import SPLIT_BRAIN
+from zraft.wire.split_brain import SPLIT_BRAIN
 
 LEFT_OUT = frozenset((*COMMAND_FAULTS, *COPY_FAULTS, *SERVICE_FAULTS, "wipe", "bit_rot", "wall_jump", "hook_fails"))
 LEFT_OUT -= {"transfer"}

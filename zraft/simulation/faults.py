@@ -34,7 +34,7 @@ from zraft.simulation.timeline import STALE, chance, log_uniform
 from zraft.wire.codec import Codec
 from zraft.wire.generations import ORIGINAL
 from zraft.wire.requests import DrainRequest, JobStopRequest, VerifyRequest
-from zraft.wire.scriptlease import SECRET_BYTES, Notice
+from zraft.wire.script_lease import SECRET_BYTES, Notice
 
 PARTITIONS = ("isolate", "split", "one_way", "bridge", "ring", "chain", "single_link")
 COUNTED_ELSEWHERE = frozenset(

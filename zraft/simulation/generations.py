@@ -23,7 +23,7 @@ from zraft.raft.types import Entry, Index, NodeId, Snapshot, Term
 from zraft.simulation.invariants import InvariantChecker, LeaderScripts, Observed, StateDigests
 from zraft.simulation.node import Process
 from zraft.simulation.violation import Violation
-from zraft.wire.scriptlease import PeerMessage
+from zraft.wire.script_lease import PeerMessage
 
 
 class GenerationChecker(InvariantChecker):

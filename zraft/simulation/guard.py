@@ -32,7 +32,7 @@ from zraft.simulation.plan import KILL_MARGIN_MS
 from zraft.simulation.script_checker import ScriptChecker
 from zraft.simulation.timeline import STALE, Action, HostClock, log_uniform
 from zraft.wire.codec import Codec
-from zraft.wire.scriptlease import NO_SECRET, Notice
+from zraft.wire.script_lease import NO_SECRET, Notice
 
 PIPE_MS = 0.2
 """Delay of an order or report."""

@@ -63,7 +63,7 @@ from zraft.simulation.durable import Durable, Image
 from zraft.simulation.violation import Violation
 from zraft.wire.comparison import Inquiry
 from zraft.wire.requests import From, Outcome, Queries, Reply
-from zraft.wire.scriptlease import Notice, PeerMessage
+from zraft.wire.script_lease import Notice, PeerMessage
 
 DEEP_CHECK_TURNS = 256
 """The whole log of a node is checked every this many turns of its event loop."""

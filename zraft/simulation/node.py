@@ -62,10 +62,10 @@ from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Inquiry
 from zraft.wire.events import Event, Publisher
 from zraft.wire.generations import UNMARKED, Generation, Mark, Presence
-from zraft.wire.jobstop import Awaits
+from zraft.wire.job_stop import Awaits
 from zraft.wire.moves import may_be_clone
 from zraft.wire.requests import Batch, PastEvents, Reply
-from zraft.wire.scriptlease import Notice, PeerMessage
+from zraft.wire.script_lease import Notice, PeerMessage
 
 EXIT_NOTICED_MS = 20.0
 """Time until a guard notices that its node has exited."""

@@ -19,7 +19,7 @@ from zraft.hooks.guard.protocol import RunOrder
 from zraft.raft.types import Entry, EntryKind, Index, NodeId, Term, decode_membership
 from zraft.simulation.context import Context
 from zraft.simulation.violation import Violation
-from zraft.wire.scriptlease import Drain, read_entry
+from zraft.wire.script_lease import Drain, read_entry
 
 
 class ScriptChecker:

@@ -9,8 +9,8 @@ To *clean up* is to run the follower hook with success. I35 is the number of the
 from zraft.raft.types import EntryKind, Index, NodeId
 from zraft.simulation.invariants import InvariantChecker
 from zraft.simulation.violation import Violation
-from zraft.wire.jobstop import Start, Stop
-from zraft.wire.scriptlease import ScriptLease, read_entry
+from zraft.wire.job_stop import Start, Stop
+from zraft.wire.script_lease import ScriptLease, read_entry
 
 
 class StopChecker:

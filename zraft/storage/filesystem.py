@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Protocol
 
 from zraft.files import inherit_owner, keep_owner, refuse_deleted, sync_directory
-from zraft.system import filelock
+from zraft.system import file_lock
 from zraft.system.disk import sync_data, write_at
 
 
@@ -210,7 +210,7 @@ class OsFileSystem:
             return True
         full = self._path(path)
         try:
-            fd = filelock.acquire(full)
+            fd = file_lock.acquire(full)
         except BlockingIOError:
             return False
         try:

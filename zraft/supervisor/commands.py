@@ -10,7 +10,7 @@ its work, and a *long stop* is the stop of a node that has one.
 from collections.abc import Callable, Generator, Mapping
 from typing import Any, NamedTuple, Protocol
 
-from zraft.client.observe.roles import ROLES, by_role
+from zraft.admin.observe.roles import ROLES, by_role
 from zraft.client.transport.status import Elected
 from zraft.config import Config, node_list
 from zraft.errors import InvalidRequest, NotFound, Unavailable, ZraftError

@@ -16,7 +16,7 @@ from zraft.errors import InvalidRequest, NotFound, OutcomeUnknown, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.releases import VERSION
-from zraft.system import filelock
+from zraft.system import file_lock
 from zraft.wire import names
 from zraft.wire.authenticator import Authenticator
 from zraft.wire.handshakes import RENEW_S
@@ -314,7 +314,7 @@ def listens(endpoint: str) -> bool:
         return True  # The backlog of the socket is full: a process is listening, but does not accept connections.
     except ConnectionRefusedError:  # macOS also says this for a full backlog. The listener holds the socket's lock.
         with suppress(OSError):
-            return scheme == "ipc" and filelock.is_held(f"{address}.lock")
+            return scheme == "ipc" and file_lock.is_held(f"{address}.lock")
         return False
     except (OSError, ValueError):
         return False

@@ -11,7 +11,7 @@ from zraft.job.state.finishing import finishing_sentence
 from zraft.raft.types import NodeId
 from zraft.signals import CLUSTER_STOPS_MS
 from zraft.supervisor.node_state import ManagedNode, State
-from zraft.wire.scriptlease import Finishing
+from zraft.wire.script_lease import Finishing
 
 POLL_MS = 250
 """Time between two status requests to a node while a shutdown waits for the job."""

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from zraft.config import Config
-from zraft.job.scriptenv import SAFE_PATH
+from zraft.job.script_env import SAFE_PATH
 from zraft.raft.types import NodeId
 from zraft.system import call_record, family, resources
 

@@ -10,11 +10,11 @@ from zraft.config import Config
 from zraft.config.effective import describe_change, differences, settings_of
 from zraft.config.loading import refuse_discovery
 from zraft.config.secret import node_keyring
-from zraft.config.upoptions import Additions
+from zraft.config.up_options import Additions
 from zraft.errors import ConfigError
-from zraft.job.checking.jobshell import substitute_warning
-from zraft.job.checking.shellcheck import check_commands
-from zraft.job.checking.startcheck import check_hooks, with_bundled
+from zraft.job.checking.job_shell import substitute_warning
+from zraft.job.checking.shell_check import check_commands
+from zraft.job.checking.start_check import check_hooks, with_bundled
 from zraft.supervisor.gateways import check_gateways, describe_unsupervised
 
 _DOWN_AND_UP = "zraft cluster down, then zraft cluster up"

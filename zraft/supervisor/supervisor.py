@@ -13,15 +13,15 @@ from threading import Thread
 
 import zmq
 
-from zraft.client.observe.findings import Verdict
-from zraft.client.observe.verdict import ProcessState, judge
+from zraft.admin.observe.findings import Verdict
+from zraft.admin.observe.verdict import ProcessState, judge
 from zraft.client.transport.status import Elected
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, ZraftError
 from zraft.files import refuse_deleted
 from zraft.hooks.running.foreign_processes import describe_process
-from zraft.job.state.jobstate import Cause, job_state
+from zraft.job.state.job_state import Cause, job_state
 from zraft.raft.types import NodeId
 from zraft.signals import SAME_SIGNAL_MS, Wakeup
 from zraft.supervisor import passed_config, status, unlisted_members

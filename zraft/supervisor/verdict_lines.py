@@ -5,8 +5,8 @@ A `Verdict` is that health as ``zraft status`` shows it, with a level such as ``
 
 from collections.abc import Callable
 
-from zraft.client.observe.findings import Level, Verdict
-from zraft.job.state.jobstate import Cause
+from zraft.admin.observe.findings import Level, Verdict
+from zraft.job.state.job_state import Cause
 
 LASTING_MS = 3_000
 """How long a change must last to be printed. Elections and restarts take less time, and have lines of their own."""

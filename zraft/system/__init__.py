@@ -21,9 +21,9 @@ module          what                                  without the calls of Linux
 `signal_queue`  wait for signals                      the same, but their origin is unknown
 `terminal`      give a process group the terminal     the same
 `disk`          write and sync files                  F_FULLFSYNC on macOS, else `fsync`
-`filelock`      lock files                            the same: `flock`
+`file_lock`      lock files                            the same: `flock`
 `modes`         whether files can be private          the same
-`socketpaths`   a private place for sockets           the same
+`socket_paths`   a private place for sockets           the same
 `resources`     limits, memory and priority           children keep a raised limit; the use of memory is unknown
 `ports`         listen, find who listens on a port    a port in use names no cluster
 `traffic`       the bytes in flight on a connection   unknown; a slow network counts as a silent node
@@ -34,6 +34,6 @@ module          what                                  without the calls of Linux
 `libc`          C functions that Python lacks         a missing function fails like any other call
 `journal`       log lines for systemd's journal       never used
 `threads`       inspect the stacks of threads         the same
-`ownthreads`    tell zraft's threads from others      the same
+`own_threads`    tell zraft's threads from others      the same
 ==============  ====================================  ==========================================================
 """

@@ -12,7 +12,7 @@ from itertools import pairwise
 from types import FrameType
 from typing import Any
 
-from zraft.system.ownthreads import program_threads
+from zraft.system.own_threads import program_threads
 
 Calls = dict[tuple[str, str], FrameType]
 """The frames of a stack, by module and function."""

@@ -11,7 +11,7 @@ Reading order:
 3. `counters`: what a node counts about itself.
 4. `events`: what a node publishes. `event_types` has the data of each kind of event, and `event_reading` decodes it.
    `confidential`: texts that not every client key may see.
-5. `scriptlease`: the log entries of the script lease, and the notices that prove its end. `jobstop`: the entries that
+5. `script_lease`: the log entries of the script lease, and the notices that prove its end. `job_stop`: the entries that
    stop and start the job. `power_off`: what a leader with a power-off hook reports.
 6. Further messages: with `comparison` nodes compare their states, with `moves` a member changes its address, and
    `generations` tell a recovered cluster from the old one. With `query_watch` a client waits until the answer to a
@@ -28,7 +28,7 @@ on them, and neither may import the other:
 
 * `fitness` decides which node may run the job, `readiness` when a run of it is ready, and `script_exit` whether a run
   of a hook has failed.
-* `splitbrain`, `slowness` and `transfer_words` have texts that both show to the operator.
+* `split_brain`, `slowness` and `transfer_words` have texts that both show to the operator.
 * `sides`, `voters` and `voter_count` interpret the statuses of several nodes.
 
 Field names and the order of fields are part of the protocol. Nodes, clients and guards of different versions can talk

@@ -28,7 +28,7 @@ import msgspec
 
 from zraft.errors import ProtocolError
 from zraft.raft import messages
-from zraft.wire import comparison, moves, requests, scriptlease
+from zraft.wire import comparison, moves, requests, script_lease
 from zraft.wire.generations import ORIGINAL, Generation, Presence
 
 VERSION = 1
@@ -52,7 +52,7 @@ PEER_KINDS: dict[int, type[msgspec.Struct]] = {
     11: messages.ReadIndexResponse,
     12: messages.InstallSnapshot,
     13: messages.InstallSnapshotResponse,
-    14: scriptlease.Notice,
+    14: script_lease.Notice,
     15: comparison.Inquiry,
     16: comparison.Report,
     17: moves.AddressClaim,
@@ -96,7 +96,7 @@ _HEADERS_MAX = 4_096
 """Maximum number of cached headers; each client needs about four."""
 _HELLO = 32
 """The kind of `requests.Hello`."""
-BETWEEN_GENERATIONS = (scriptlease.Notice, Presence)
+BETWEEN_GENERATIONS = (script_lease.Notice, Presence)
 """The messages between nodes that name no generation in their header."""
 _ANY_CLUSTER = 0
 _CODES = {struct: code for kinds in (PEER_KINDS, REQUEST_KINDS, REPLY_KINDS) for code, struct in kinds.items()}

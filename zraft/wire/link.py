@@ -23,7 +23,7 @@ from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.releases import VERSION
 from zraft.system.clock import monotonic
-from zraft.wire import handshakes, names, sockets, splitbrain
+from zraft.wire import handshakes, names, sockets, split_brain
 from zraft.wire.addressing import Misdirected, OlderGeneration, OtherCluster, misled
 from zraft.wire.codec import REPLY_BYTES_MAX, REPLY_KINDS, Codec, new_boot_id
 from zraft.wire.generations import ORIGINAL, NewestSeen
@@ -358,7 +358,7 @@ class Channel(ConnectionWatch):
             mistake = OlderGeneration()
         else:
             if reply.message:
-                splitbrain.note(reply.message)
+                split_brain.note(reply.message)
             return cast("Reply", reply)
         # Read the reports now: one that an earlier connection has broken would clear the mistake later.
         self.read_reports()

@@ -26,8 +26,8 @@ from weakref import WeakKeyDictionary
 import zmq
 
 from zraft.system.clock import monotonic
-from zraft.system.ownthreads import own_thread
-from zraft.system.socketpaths import is_moved, short_path
+from zraft.system.own_threads import own_thread
+from zraft.system.socket_paths import is_moved, short_path
 from zraft.wire.waiting import OUT, Source, wait
 
 UNRESOLVED = "cannot be looked up"

@@ -23,9 +23,9 @@ from zraft.raft.types import Endpoints, EntryId, Index, Membership, NodeId, Term
 from zraft.wire.comparison import Difference
 from zraft.wire.fitness import Condition
 from zraft.wire.generations import ORIGINAL, Generation, Side
-from zraft.wire.jobstop import REASON_MAX
+from zraft.wire.job_stop import REASON_MAX
 from zraft.wire.readiness import Outage
-from zraft.wire.scriptlease import CleanupResult, HostLoss, LeaseView, ScriptRun
+from zraft.wire.script_lease import CleanupResult, HostLoss, LeaseView, ScriptRun
 from zraft.wire.slowness import describe_slowness
 
 BATCH_BYTES_MAX = 12 << 20

@@ -8,7 +8,7 @@ The *guard* is the process that runs the hooks of a node, and a *keeper* is the 
 from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
-from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN
+from zraft.floating_ip.command_line import CANNOT_RUN, RUN_AGAIN
 from zraft.wire.event_types import HookEvent, HookState
 
 

@@ -15,7 +15,7 @@ from zmq.backend import Socket as RawSocket
 from zraft.errors import ConfigError, Unavailable
 from zraft.keys import Keyring, as_bytes
 from zraft.system.modes import is_private
-from zraft.system.socketpaths import is_listening
+from zraft.system.socket_paths import is_listening
 from zraft.wire import names
 from zraft.wire.codec import FRAME_BYTES_MAX
 

@@ -4,9 +4,9 @@ import pytest
 from msgspec import msgpack
 
 from tests.replica.virtual_service import FAILS, REQUIRED, Service, pair
-from zraft.wire.jobstop import Start, Stop, StopProved
+from zraft.wire.job_stop import Start, Stop, StopProved
 from zraft.wire.requests import HooksPause, JobStopQuery, JobStopRequest, Outcome
-from zraft.wire.scriptlease import Claim, LeaseState, entry_data
+from zraft.wire.script_lease import Claim, LeaseState, entry_data
 
 
 def stop(service, reason="migration"):

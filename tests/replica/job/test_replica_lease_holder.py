@@ -27,7 +27,7 @@ from zraft.raft.messages import Message, PreVote, RequestVoteResponse
 from zraft.raft.transfer_reason import UNSTATED
 from zraft.raft.types import EntryId, NodeId, Role
 from zraft.wire.requests import HooksPause, Outcome
-from zraft.wire.scriptlease import Notice, hash_secret
+from zraft.wire.script_lease import Notice, hash_secret
 
 pytestmark = pytest.mark.medium
 

@@ -6,7 +6,7 @@ from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.hooks.deciding.previous_runs import PreviousRuns
 from zraft.raft.types import Role
 from zraft.wire.requests import HooksPause, Outcome, TransferRequest
-from zraft.wire.scriptlease import Notice
+from zraft.wire.script_lease import Notice
 
 
 def started() -> tuple[VirtualCluster, VirtualNode]:

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from tests.replica.virtual_service import FAILS, Service
-from zraft.client.job.history import Ending, JobRun
-from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.notice_words import Messages
-from zraft.client.observe.notices import BURST, HANDOVER_MS, Faulty, Notices, Sight, Stage, sight_of
-from zraft.client.observe.verdict import ProcessState, judge
+from zraft.admin.job.history import Ending, JobRun
+from zraft.admin.observe.findings import Level, Verdict
+from zraft.admin.observe.notice_words import Messages
+from zraft.admin.observe.notices import BURST, HANDOVER_MS, Faulty, Notices, Sight, Stage, sight_of
+from zraft.admin.observe.verdict import ProcessState, judge
 from zraft.wire.requests import HooksPause, JobStopRequest
-from zraft.wire.scriptlease import RunState
+from zraft.wire.script_lease import RunState
 
 
 class Watched(Service):

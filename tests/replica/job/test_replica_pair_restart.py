@@ -7,9 +7,9 @@ from msgspec import convert
 from msgspec.structs import replace
 
 from tests.replica.virtual_service import Service
-from zraft.client.job.pair_restart import PairWait
-from zraft.client.job.readywait import awaited_run
-from zraft.client.observe.verdict import judge
+from zraft.admin.job.pair_restart import PairWait
+from zraft.admin.observe.verdict import judge
+from zraft.client.observe.ready_wait import awaited_run
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
 from zraft.hooks.deciding.restart_policy import OnFailure
@@ -17,7 +17,7 @@ from zraft.hooks.programs import Program
 from zraft.node.job_restart import Release, Releases
 from zraft.wire.readiness import Readiness
 from zraft.wire.requests import DrainRequest, HooksRestart, Outcome
-from zraft.wire.scriptlease import CleanupResult, PairRestart
+from zraft.wire.script_lease import CleanupResult, PairRestart
 
 ONESHOT = Program(("/start",), 30_000, Mode.ONESHOT)
 WITHOUT_MODE = Program(("/start",), is_mode_given=False)

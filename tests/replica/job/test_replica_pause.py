@@ -4,7 +4,7 @@ import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.replica.virtual_service import Service, pair
-from zraft.client.observe.verdict import Level
+from zraft.admin.observe.verdict import Level
 from zraft.wire.requests import HooksPause, Outcome
 
 ROUND_MS = 3_000

@@ -3,12 +3,12 @@
 import pytest
 
 from tests.replica.virtual_service import FAILS, Service
-from zraft.client.job.short_grace import resume_note
+from zraft.admin.job.short_grace import resume_note
 from zraft.config.job.definition import Mode
 from zraft.hooks.programs import Program
 from zraft.raft.types import Role
 from zraft.wire.requests import HooksPause, JobStopRequest, Outcome, TransferRequest
-from zraft.wire.scriptlease import Finishing
+from zraft.wire.script_lease import Finishing
 
 STOP_GRACE_MS = 300_000
 

@@ -8,7 +8,7 @@ from zraft.hooks.running.guard_reports import decode
 from zraft.raft.messages import HeartbeatResponse
 from zraft.wire.power_off import HolderState
 from zraft.wire.requests import DrainRequest, HooksPause, JobStopRequest, MembershipChange, Outcome
-from zraft.wire.scriptlease import Notice
+from zraft.wire.script_lease import Notice
 
 HOUR_MS = 3_600_000
 LONG_MS = 30_000

@@ -9,11 +9,11 @@ from msgspec import to_builtins
 from tests.hooks.scheduler_rig import guard_report
 from tests.replica.virtual_environment import ListGuard, ended
 from tests.replica.virtual_service import FAILS, Service, pair
-from zraft.client.job.readywait import await_run, awaited_run, drain_notes, is_standby
-from zraft.client.observe.verdict import Level
+from zraft.admin.observe.verdict import Level
+from zraft.client.observe.ready_wait import await_run, awaited_run, drain_notes, is_standby
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
-from zraft.floatingip.commandline import Call
+from zraft.floating_ip.command_line import Call
 from zraft.gateway.metrics import Reading, text_of
 from zraft.gateway.ui.scene import script_state
 from zraft.hooks.deciding.health_check import CheckContext, CheckSettings, CheckState

@@ -4,7 +4,7 @@ import pytest
 
 from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, Service, pair
-from zraft.client.observe.verdict import Level
+from zraft.admin.observe.verdict import Level
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.health_check import Recovery
 from zraft.hooks.deciding.probation import Probation

@@ -9,8 +9,8 @@ from tests.hooks.scheduler_rig import following, guard_report, scheduler
 from tests.replica.virtual_environment import ended
 from tests.replica.virtual_service import REQUIRED, Service, pair
 from zraft import config
-from zraft.client.job.restart import why_not_restarted
-from zraft.client.observe.verdict import Level
+from zraft.admin.job.restart import why_not_restarted
+from zraft.admin.observe.verdict import Level
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
 from zraft.hooks.deciding.health_check import CheckSettings, CheckState

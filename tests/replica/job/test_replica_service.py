@@ -6,7 +6,7 @@ import pytest
 
 from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, REQUIRED, Service, pair
-from zraft.client.observe.verdict import Level
+from zraft.admin.observe.verdict import Level
 from zraft.gateway.metrics import Reading, text_of
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.restart_policy import OnFailure

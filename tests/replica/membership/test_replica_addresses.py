@@ -5,7 +5,7 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from tests.replica.virtual_service import REQUIRED, Service, pair
-from zraft.client.observe.verdict import Level, judge
+from zraft.admin.observe.verdict import Level, judge
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.monitor.model import MonitorModel
 from zraft.wire.events import Event

@@ -3,8 +3,8 @@
 from msgspec.structs import replace
 
 from tests.replica.virtual_cluster import VirtualCluster
-from zraft.client.observe.findings import Level
-from zraft.client.observe.verdict import judge
+from zraft.admin.observe.findings import Level
+from zraft.admin.observe.verdict import judge
 from zraft.raft.messages import AppendEntries, Heartbeat
 from zraft.raft.types import Entry, EntryId, EntryKind
 

@@ -12,7 +12,7 @@ from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, Entry, EntryKind, HardState, Membership, Recovered
 from zraft.replica.membership.generations import KNOCK, LASTING_TIMEOUTS, Generations
 from zraft.wire.generations import HOSTS_MAX, ORIGINAL, UNMARKED, Generation, Mark, MemberHost, Presence, Side
-from zraft.wire.splitbrain import SPLIT_BRAIN
+from zraft.wire.split_brain import SPLIT_BRAIN
 
 TIMEOUT_MS = 1_000
 NEWER, NEWEST = Generation(3, 7), Generation(9, 1)

@@ -29,7 +29,7 @@ from zraft.wire.requests import (
     StatusRequest,
     TransferRequest,
 )
-from zraft.wire.scriptlease import ScriptRun
+from zraft.wire.script_lease import ScriptRun
 
 pytestmark = pytest.mark.medium
 

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
+from zraft.admin.observe.roles import role_word
 from zraft.cli.common.hook_words import end_text
 from zraft.cli.common.run_words import with_output
-from zraft.client.observe.roles import role_word
 from zraft.monitor.election_words import election_cause, election_outcome
 from zraft.raft.types import NodeId, Role
 from zraft.text import ascii_json, iso, one_line
@@ -32,7 +32,7 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.events import Event, as_json
 from zraft.wire.script_exit import ExitReason
-from zraft.wire.scriptlease import kind_word
+from zraft.wire.script_lease import kind_word
 from zraft.wire.transfer_words import sentence_of
 
 _NOT_SHOWN = frozenset(("status", "heartbeat"))

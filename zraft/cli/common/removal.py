@@ -14,11 +14,11 @@ import time
 from collections.abc import Callable, Collection
 from functools import partial
 
+from zraft.admin.job.removal import awaited_holder_warning, has_ended_script, overlap_warning, unbounded_lease
+from zraft.admin.job.short_grace import removal_note
 from zraft.cli.common.options import confirm_host_is_off, confirm_removal
 from zraft.cli.common.streams import print_note
-from zraft.client.job.readywait import POLL_S, is_involved
-from zraft.client.job.removal import awaited_holder_warning, has_ended_script, overlap_warning, unbounded_lease
-from zraft.client.job.short_grace import removal_note
+from zraft.client.observe.ready_wait import POLL_S, is_involved
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster import pending_cleanups
 from zraft.cluster.pending_cleanups import PendingCleanup, Progress

@@ -1,6 +1,6 @@
-"""Why a run of the job ended, for people. JSON has the words of `zraft.client.job.history.why_ended`."""
+"""Why a run of the job ended, for people. JSON has the words of `zraft.admin.job.history.why_ended`."""
 
-from zraft.client.job.history import Ending, JobRun, why_ended
+from zraft.admin.job.history import Ending, JobRun, why_ended
 
 _CAUSES = {
     Ending.HOST_LOST: "host lost: {node} became unreachable",

@@ -23,9 +23,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zraft import config
+from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which, other_cluster
 from zraft.cli.common.streams import print_note
-from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.own_nodes import use_own_nodes
 from zraft.client.transport.setbacks import may_lack_majority
 from zraft.client.transport.status import ask_nodes, refreshed
@@ -35,7 +35,7 @@ from zraft.config.members import with_members
 from zraft.config.places import CHECKOUT, FILE, is_missing, run_directory
 from zraft.errors import ConfigError, Unavailable
 from zraft.named_files import STANDARD
-from zraft.system.socketpaths import describe_unseen
+from zraft.system.socket_paths import describe_unseen
 from zraft.wire.requests import Hello
 
 _PROBE_S = 0.4
@@ -232,7 +232,7 @@ def local_node(settings: Config, option: Path | None, node: str | None) -> str |
     if node is None and settings.discovery.dns is not None:
         return None
     if node is None and len(settings.nodes) > 1:
-        from zraft.client.observe.health import node_here  # noqa: PLC0415 - few commands need it
+        from zraft.admin.observe.health import node_here  # noqa: PLC0415 - few commands need it
 
         return node_here(settings)
     return listed_node(settings, option, node and resolve_role(settings, node))

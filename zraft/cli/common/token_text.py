@@ -1,6 +1,6 @@
 """A join token as text and JSON, for ``zraft token create`` and ``zraft init``."""
 
-from zraft.client.admin.tokens import Token
+from zraft.admin.tokens import Token
 from zraft.text import iso
 
 

@@ -18,7 +18,7 @@ from zraft.config.effective import Report
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import FLAGS
 from zraft.job import bundled
-from zraft.job.checking.startcheck import check_hooks, with_bundled
+from zraft.job.checking.start_check import check_hooks, with_bundled
 from zraft.job.compare import Values, reported_job
 from zraft.job.hook_names import name_in
 from zraft.job.saved_job import Difference, shown

@@ -5,18 +5,18 @@ import time
 from collections.abc import Iterable
 from typing import Any
 
+from zraft.admin.job.history import Ending, JobRun, read_job_runs, why_ended
 from zraft.cli.common.history_table import Columns, print_history
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.run_words import cause_text, with_output
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line
-from zraft.client.job.history import Ending, JobRun, read_job_runs, why_ended
 from zraft.client.transport.status import ask_all
 from zraft.cluster.local_records import LocalRecords
 from zraft.errors import Unavailable
 from zraft.job.state.finishing import finishing_text
-from zraft.job.state.jobstate import job_state
+from zraft.job.state.job_state import job_state
 from zraft.job.state.stop_words import since_text
 from zraft.text import iso, spoken
 from zraft.wire.requests import NO_EVENT_FILE, Status

@@ -8,14 +8,14 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.admin.job.output import Change, Notice, Output, follow_output, read_output
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, unanswered
 from zraft.cli.job.place import how_to_give
-from zraft.client.job.output import Change, Notice, Output, follow_output, read_output
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
-from zraft.job.state.jobstate import Phase, job_state
+from zraft.job.state.job_state import Phase, job_state
 from zraft.supervisor.output import LogLine, short_time
 from zraft.text import iso, one_line
 from zraft.wire.event_reading import body_of, happened_ms

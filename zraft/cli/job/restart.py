@@ -5,13 +5,13 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.job.restart import restart_script
+from zraft.admin.observe import drift
 from zraft.cli.common import durations
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config
-from zraft.client.job.restart import restart_script
-from zraft.client.observe import drift
 from zraft.cluster.job.unapplied import unapplied_edits
 
 Watch = Annotated[

@@ -15,6 +15,9 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
+from zraft.admin.job.history import Ending, JobRun, last_move, read_job_runs, why_ended
+from zraft.admin.job.output import read_output
+from zraft.admin.observe import drift
 from zraft.cli.common.fields import Field, aligned
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.run_words import cause_text
@@ -23,9 +26,6 @@ from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config, unanswered
 from zraft.cli.job.logs import line_keys, line_text
 from zraft.cli.job.place import how_to_give
-from zraft.client.job.history import Ending, JobRun, last_move, read_job_runs, why_ended
-from zraft.client.job.output import read_output
-from zraft.client.observe import drift
 from zraft.client.transport.status import ask_all
 from zraft.cluster.job.unapplied import edited_samples
 from zraft.cluster.local_records import LocalRecords
@@ -35,8 +35,8 @@ from zraft.job import compare
 from zraft.job.hook_names import name_in
 from zraft.job.state import holder_words
 from zraft.job.state.command_words import command_text
-from zraft.job.state.jobstate import Cause, JobState, Phase, job_state
-from zraft.job.state.jobwords import explain, failed_followers
+from zraft.job.state.job_state import Cause, JobState, Phase, job_state
+from zraft.job.state.job_words import explain, failed_followers
 from zraft.job.state.standbys import Standby, Takeover, standbys_of
 from zraft.raft.types import NodeId
 from zraft.text import iso, one_line, spoken
@@ -45,9 +45,9 @@ from zraft.wire.event_types import (
     HookEvent,
 )
 from zraft.wire.events import Event
-from zraft.wire.jobstop import StopView
+from zraft.wire.job_stop import StopView
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import RunState
+from zraft.wire.script_lease import RunState
 
 LAST_LINES = 5
 HOUR_MS = 3_600_000

@@ -5,16 +5,16 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.job.start import start_job
+from zraft.admin.job.stop import STAYS_STOPPED, stop_job
 from zraft.cli.common import durations
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config
 from zraft.cli.job.restart import Watch
-from zraft.client.job.start import start_job
-from zraft.client.job.stop import STAYS_STOPPED, stop_job
 from zraft.errors import ZraftError
-from zraft.job.state.jobstate import Cause, Phase
+from zraft.job.state.job_state import Cause, Phase
 from zraft.text import iso
 
 Timeout = Annotated[

@@ -13,6 +13,7 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common import durations
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, lease_number
@@ -20,7 +21,6 @@ from zraft.cli.common.target import client_config, suggesting_stale
 from zraft.cli.kv import txn_text
 from zraft.cli.kv.formats import Format, field, shown
 from zraft.client.client import Client
-from zraft.client.observe.roles import resolve_role
 from zraft.client.transactions import Delete, end_of_prefix, milliseconds
 from zraft.errors import Compacted, ConfigError, InvalidRequest, NotFound, TooLarge
 from zraft.machines.kv.commands import (

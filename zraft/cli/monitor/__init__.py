@@ -15,6 +15,7 @@ from typing import Annotated
 import typer
 import zmq
 
+from zraft.admin.observe.roles import resolve_roles
 from zraft.cli.common.awaited import awaited
 from zraft.cli.common.nearby import cluster_above, is_named
 from zraft.cli.common.options import SINCE_HELP, ConfigFile, since_ms
@@ -25,7 +26,6 @@ from zraft.cli.common.target import chosen, find_coming, find_config, places, un
 from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.playback import past_of, play, show
 from zraft.cli.monitor.printer import ChroniclePrinter, EventPrinter, line_printer, watch
-from zraft.client.observe.roles import resolve_roles
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import ConfigError

@@ -16,13 +16,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from textwrap import wrap
 from typing import NamedTuple
 
+from zraft.admin.observe.findings import Level
 from zraft.cli.common.status_text import block
 from zraft.cli.common.terminal import duration, paint, text_or_dash
 from zraft.cli.common.width import fit
 from zraft.cli.monitor.log_lines import clock, log_text
 from zraft.cli.monitor.log_view import log_lines
 from zraft.client.observe.elections import UNKNOWN, Candidacy
-from zraft.client.observe.findings import Level
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.monitor.election_words import election_cause, election_outcome
 from zraft.monitor.model import Scene

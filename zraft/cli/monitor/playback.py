@@ -14,7 +14,7 @@ from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.interactive import MonitorApp
 from zraft.cli.monitor.layout import Look, frame
 from zraft.cli.monitor.printer import EventPrinter
-from zraft.client.observe.eventlog import completed, merged, read_past
+from zraft.client.observe.event_log import completed, merged, read_past
 from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
 from zraft.config.secret import keyring_of

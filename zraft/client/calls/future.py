@@ -17,7 +17,7 @@ from contextlib import suppress
 from threading import Condition
 from typing import Any, TypeVar
 
-from zraft.system.ownthreads import own_thread
+from zraft.system.own_threads import own_thread
 
 Result = TypeVar("Result")
 # The states of a future in the standard library, whose functions read `_state`.

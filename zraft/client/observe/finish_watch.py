@@ -11,11 +11,11 @@ from collections.abc import Callable, Mapping
 from math import inf
 
 from zraft.job.state.finishing import finishing_sentence
-from zraft.job.state.jobstate import Cause, JobState, job_state
-from zraft.job.state.jobwords import explain
+from zraft.job.state.job_state import Cause, JobState, job_state
+from zraft.job.state.job_words import explain
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import Finishing, RunState, StopCause, StopResult
+from zraft.wire.script_lease import Finishing, RunState, StopCause, StopResult
 
 PROGRESS_EVERY_S = 10.0
 OBSTACLE_S = 5.0

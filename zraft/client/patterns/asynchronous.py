@@ -29,7 +29,7 @@ from zraft.client.patterns.runs import Callback, Callbacks, Run, log
 from zraft.client.patterns.semaphore import Semaphore, Slot
 from zraft.client.patterns.singleton import Singleton
 from zraft.errors import ZraftError
-from zraft.system.ownthreads import own_thread
+from zraft.system.own_threads import own_thread
 
 _CANCEL_INTERVAL_MIN_S = 0.5
 """The shortest time between the cancellations of a task that keeps running without its lock."""

@@ -10,13 +10,13 @@ from collections.abc import Iterable
 
 from zraft.client.calls.caller import Caller
 from zraft.client.kv import KeyValueClient
-from zraft.client.lockholders import is_coordination_entry
+from zraft.client.lock_holders import is_coordination_entry
 from zraft.client.transactions import end_of_prefix
 from zraft.client.watches import Watch
 from zraft.errors import AccessDenied, ClusterReplaced, Compacted, Unavailable, ZraftError
 from zraft.machines.kv.commands import KeyValue, Range, printable
 from zraft.system.host import halt_unless, this_process
-from zraft.system.ownthreads import own_thread
+from zraft.system.own_threads import own_thread
 
 RETRY_S = 0.5
 _log = logging.getLogger(__name__)

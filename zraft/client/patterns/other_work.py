@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from zraft.system.family import may_have_children
-from zraft.system.ownthreads import program_threads
+from zraft.system.own_threads import program_threads
 from zraft.system.threads import is_in_signal_handler
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from typing import Self
 
 from zraft.client.calls.caller import Caller
 from zraft.client.leases import Lease
-from zraft.client.lockholders import SINGLETON, own_note, read_note
+from zraft.client.lock_holders import SINGLETON, own_note, read_note
 from zraft.client.locks import queue_key
 from zraft.client.patterns import deadlocks, exits
 from zraft.client.patterns.handover import LateHandover
@@ -41,7 +41,7 @@ from zraft.errors import (
 from zraft.machines.kv.commands import KeyValue, check_entry, printable
 from zraft.system.clock import boot_ms
 from zraft.system.host import halt_unless, this_process, wait_hearing_signals
-from zraft.system.ownthreads import own_thread
+from zraft.system.own_threads import own_thread
 
 _SLEEP_MAX_MS = 500
 """The longest sleep of a singleton's thread, since a sleep does not count the time in which the host is suspended."""

@@ -16,7 +16,7 @@ from contextlib import suppress
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program
 from zraft.client.leases import Lease
-from zraft.client.lockholders import SINGLETON, is_lock_key, own_note
+from zraft.client.lock_holders import SINGLETON, is_lock_key, own_note
 from zraft.client.locks import Attempt, Lock, Waiter
 from zraft.client.patterns.reaper import Reaper
 from zraft.client.patterns.runs import log

@@ -31,7 +31,7 @@ from zraft.errors import OutcomeUnknown, TooLarge, Unavailable, ZraftError
 from zraft.keys import Keyring
 from zraft.system.clock import monotonic
 from zraft.system.host import halt_unless, may_run_handlers, this_process, wait_hearing_signals
-from zraft.system.ownthreads import own_thread
+from zraft.system.own_threads import own_thread
 from zraft.wire import names, requests
 
 CLOSE_S = 0.2

@@ -13,7 +13,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.raft.types import NodeId
-from zraft.system.socketpaths import describe_unseen
+from zraft.system.socket_paths import describe_unseen
 from zraft.wire import requests
 
 

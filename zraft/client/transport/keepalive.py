@@ -31,7 +31,7 @@ from zraft.machines.kv import commands
 from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Revoke, printable
 from zraft.system.clock import boot_ms
 from zraft.system.host import halt_unless
-from zraft.system.ownthreads import own_thread
+from zraft.system.own_threads import own_thread
 from zraft.wire.requests import From
 
 SLEEP_MAX_MS = 1_000.0

@@ -22,14 +22,14 @@ from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.releases import FULL_STOP, is_old_release
 from zraft.system.clock import monotonic
 from zraft.text import one_line, size_text
-from zraft.wire import names, requests, splitbrain
+from zraft.wire import names, requests, split_brain
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.comparison import Difference
 from zraft.wire.decoding import convert
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import FIRST_ANSWER_MAX_S, check_cluster, check_keys, may_be_refused
 from zraft.wire.requests import STORE_WARNED_FROM, MachineView, Status, StatusRequest
-from zraft.wire.sides import leading, main_side, split_brain
+from zraft.wire.sides import leading, main_side, rival_sides
 from zraft.wire.voters import voters_of
 from zraft.wire.waiting import readable
 
@@ -97,8 +97,8 @@ def ask_all(
     new = [node.id for node in whole.nodes if node not in config.nodes]
     if new:
         answers |= ask_statuses(whole, new, log, settings=settings, timeout_s=timeout_s)
-    if sides := split_brain(answers):
-        splitbrain.note(splitbrain.warning(sides))
+    if sides := rival_sides(answers):
+        split_brain.note(split_brain.warning(sides))
     return whole, answers
 
 

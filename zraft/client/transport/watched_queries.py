@@ -1,6 +1,6 @@
 """Collects all watched queries of a client into one request, within the limits.
 
-A watched query waits at the leader until its answer changes; see `zraft.client.querywatch`.
+A watched query waits at the leader until its answer changes; see `zraft.client.query_watch`.
 """
 
 from collections import deque

@@ -26,7 +26,7 @@ from zraft.errors import AccessDenied, ClusterReplaced, ProtocolError, Unavailab
 from zraft.system.clock import monotonic
 from zraft.system.descriptors import Bell
 from zraft.system.host import halt_unless
-from zraft.system.ownthreads import own_thread
+from zraft.system.own_threads import own_thread
 from zraft.text import one_line
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
 from zraft.wire.requests import Queries, Reply

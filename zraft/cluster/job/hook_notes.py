@@ -17,8 +17,8 @@ from zraft.hooks.checking.host_loss import host_loss
 from zraft.hooks.checking.host_loss_line import with_power_off
 from zraft.hooks.programs import VARIABLES, base_environment, hook_settings
 from zraft.job import bundled
-from zraft.job.scriptenv import ScriptEnvironment
-from zraft.job.shellwords import simple_commands, variables_read
+from zraft.job.script_env import ScriptEnvironment
+from zraft.job.shell_words import simple_commands, variables_read
 
 _SET_ANYWAY = ("PATH", "PWD", "OLDPWD", "PPID", "IFS", "LINENO", "OPTIND", "OPTARG", "ZRAFT_FLOATING_IPS")
 """Variables that a hook has in any case, because the shell or zraft sets them."""

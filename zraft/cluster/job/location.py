@@ -6,10 +6,10 @@ from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.config.members import with_members
 from zraft.errors import ZraftError
-from zraft.job.state.jobstate import job_state
+from zraft.job.state.job_state import job_state
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
-from zraft.wire.scriptlease import RunState
+from zraft.wire.script_lease import RunState
 
 ASK_EVERY_S = 1.0
 

@@ -2,7 +2,7 @@
 
 import os
 
-from zraft.client.observe import drift
+from zraft.admin.observe import drift
 from zraft.config import Config
 from zraft.config.effective import Report
 from zraft.config.job.definition import Script

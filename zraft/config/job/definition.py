@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from zraft.config.schema import PROGRAMS, HookCheck, HookProgram, Hooks
-from zraft.floatingip.commandline import Call
+from zraft.floating_ip.command_line import Call
 
 SHELL = ("/bin/sh", "-c")
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from zraft.config.job.definition import Arguments, Check, Hook, Job, Mode, ShellLine, mode_of
 from zraft.errors import ConfigError
-from zraft.floatingip.commandline import ON_PATH, Call
+from zraft.floating_ip.command_line import ON_PATH, Call
 
 NONE: Final = "none"
 """The value that removes a script, an `env_file` or the stop grace."""

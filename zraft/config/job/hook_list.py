@@ -10,13 +10,13 @@ from typing import Any
 
 from zraft.config.edit import with_value, without
 from zraft.config.job.definition import Check, Hook, Job, settings_in
-from zraft.config.projectpaths import FileBase
+from zraft.config.project_paths import FileBase
 from zraft.config.yaml_reader import read
 
 SHORT_LIMITS = {"grace_ms": 200, "yield_after_ms": 700}
 """The short timeouts of a job that has only floating IPs, and no command. The script lease is then 1.7 s.
 
-`zraft.floatingip.script` shows when that outlasts the address of a killed leader.
+`zraft.floating_ip.script` shows when that outlasts the address of a killed leader.
 """
 _Script = Hook | Check
 

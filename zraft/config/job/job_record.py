@@ -16,7 +16,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.config.job.edit import JOB
-from zraft.config.projectpaths import FileBase
+from zraft.config.project_paths import FileBase
 from zraft.config.schema import Config
 from zraft.errors import ConfigError
 

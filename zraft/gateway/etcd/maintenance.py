@@ -7,9 +7,9 @@ import zlib
 from contextlib import ExitStack
 from typing import IO
 
-from zraft.client.admin.verification import verify
+from zraft.admin.observe.leader import transfer
+from zraft.admin.verification import verify
 from zraft.client.calls.pages import Pages
-from zraft.client.observe.leader import transfer
 from zraft.cluster.backup import write_padded
 from zraft.errors import Compacted, Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb

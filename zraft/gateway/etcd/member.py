@@ -9,8 +9,8 @@ import functools
 import hashlib
 from contextlib import suppress
 
+from zraft.admin.observe.health import EMPTY_READ
 from zraft.client.asynchronous import AsyncClient
-from zraft.client.observe.health import EMPTY_READ
 from zraft.client.transport.status import ask_nodes
 from zraft.errors import AccessDenied, FutureRevision, Unavailable
 from zraft.gateway.backend import Backend

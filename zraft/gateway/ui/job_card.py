@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from concurrent.futures import Executor, Future
 from typing import NamedTuple
 
-from zraft.client.job.output import read_output
-from zraft.client.observe import drift
+from zraft.admin.job.output import read_output
+from zraft.admin.observe import drift
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.config.job.definition import Hook

@@ -14,7 +14,7 @@ from urllib.parse import quote
 import msgspec
 
 from zraft.client.asynchronous import AsyncClient
-from zraft.client.lockholders import is_lock_key
+from zraft.client.lock_holders import is_lock_key
 from zraft.errors import InvalidRequest
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeyValue, Range, end_of_prefix, printable

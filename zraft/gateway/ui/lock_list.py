@@ -6,7 +6,7 @@ from operator import attrgetter
 from typing import Any
 
 from zraft.client.asynchronous import AsyncClient
-from zraft.client.lockholders import Contender
+from zraft.client.lock_holders import Contender
 from zraft.gateway.shared import Shared
 from zraft.gateway.ui.key_list import TEXT_BYTES, beginning
 from zraft.machines.kv.commands import printable

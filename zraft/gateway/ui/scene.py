@@ -18,16 +18,17 @@ from typing import Any
 import msgspec
 
 from zraft.client.observe.elections import WON, Candidacy, ElectionRecord
-from zraft.client.observe.leaderperiods import JudgedPeriod
+from zraft.client.observe.leader_periods import JudgedPeriod
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.cluster import faults
 from zraft.config import Config
 from zraft.config.job.definition import Arguments, Script
 from zraft.gateway.ui.job_card import OUTPUT_MAX, Line, NewestRun, NodeJob
-from zraft.job.state import holder_words, jobstate
+from zraft.job.state import holder_words
 from zraft.job.state.command_words import arguments_text, program_text
-from zraft.job.state.jobstate import JobState, Phase, job_state
-from zraft.job.state.jobwords import explain, handover
+from zraft.job.state.job_state import Cause as JobCause
+from zraft.job.state.job_state import JobState, Phase, job_state
+from zraft.job.state.job_words import explain, handover
 from zraft.job.state.runs import Run
 from zraft.monitor.drill import offers
 from zraft.monitor.election_words import election_cause, leader_fate, vote_count
@@ -45,7 +46,7 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import RunState
+from zraft.wire.script_lease import RunState
 
 ELECTIONS_MAX = 60
 """How many elections the page shows."""
@@ -308,15 +309,15 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     job = _present_job(nodes)
     if _lacks_job(job, nodes):
         return "", NO_SCRIPT, False, ""
-    if job.fault is not None and job.cause is jobstate.Cause.RUN_FAILED:
+    if job.fault is not None and job.cause is JobCause.RUN_FAILED:
         failed = job.facts.runs[job.fault.node]
         return failed.node, run_text(failed), True, failed.told.output
     node = job.node or job.facts.last_node or job.facts.lease.node or ""
     is_finishing = job.facts.finishing_run is not None
     has_finished = node in job.facts.runs and job.facts.runs[node].has_finished
     # The job has finished for a planned stop, and now no node is fit to take it over.
-    is_stranded = has_finished and job.cause is jobstate.Cause.NO_FIT_NODE
-    is_blocked = job.cause in (jobstate.Cause.TAKEOVER_BLOCKED, jobstate.Cause.POWER_OFF_FAILED)
+    is_stranded = has_finished and job.cause is JobCause.NO_FIT_NODE
+    is_blocked = job.cause in (JobCause.TAKEOVER_BLOCKED, JobCause.POWER_OFF_FAILED)
     has_advice = job.phase in (Phase.STARTING, Phase.STOPPED) or is_finishing or is_stranded or is_blocked
     is_explanation_enough = job.phase is Phase.STOPPED or is_stranded or is_blocked
     sentences = [] if is_explanation_enough else [_phase_text(job)]
@@ -328,7 +329,7 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
         sentences.append(f"{_capitalized(text)}{full_stop}")
     elif job.is_paused:
         sentences.append("Hooks are paused, so there is no failover.")
-    is_bad = explanation is not None and job.cause is not jobstate.Cause.FINISHING
+    is_bad = explanation is not None and job.cause is not JobCause.FINISHING
     return node, " ".join(filter(None, sentences)), is_bad, ""
 
 

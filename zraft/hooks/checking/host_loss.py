@@ -6,7 +6,7 @@ from zraft.config import Config
 from zraft.hooks.checking.host_loss_line import describe, is_worth_a_line
 from zraft.hooks.deciding.guarantee import parts, waits_ms
 from zraft.hooks.programs import HookSettings, hook_settings
-from zraft.wire.scriptlease import HostLoss
+from zraft.wire.script_lease import HostLoss
 
 _ELECTION = "election.timeout_upper_ms"
 

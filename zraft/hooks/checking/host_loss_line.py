@@ -6,7 +6,7 @@ It is separate from `host_loss`, so that ``zraft status`` can print it without l
 from zraft.config import Config
 from zraft.config.endpoints import host_of, is_private
 from zraft.config.job.edit import FLAGS
-from zraft.wire.scriptlease import HostLoss
+from zraft.wire.script_lease import HostLoss
 
 LONG_MS = 15_000
 """For a longer pause, the line also names the setting that contributes most to it."""

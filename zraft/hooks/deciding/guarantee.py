@@ -35,7 +35,7 @@ Why the lease is safe:
      lies unseen before that second entry.
    * The removal of the holder, and then the handover time. **This is an assumption, and no proof**: the holder has
      learned of its removal, or its host is off. So only an operator removes, replaces or renews such a member, and the
-     commands ask first (`zraft.client.job.removal`). No pause begins while its holder is being replaced.
+     commands ask first (`zraft.admin.job.removal`). No pause begins while its holder is being replaced.
 8. A stop of the job takes no deadline away, and shortens no wait. From its proof until a start is committed, no
    leader hook runs:
 
@@ -76,8 +76,8 @@ Why the lease is safe:
     `zraft.replica.job.power_off` says when the hook may run.
 
 This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
-`zraft.simulation.explorer` checks the code against this proof, for every order of events within its bounds.
-`zraft.simulation.jobs.commands` adds removals. `zraft.floatingip.script` has the bound for an address.
+`tests.explorer` checks the code against this proof, for every order of events within its bounds.
+`zraft.simulation.jobs.commands` adds removals. `zraft.floating_ip.script` has the bound for an address.
 """
 
 import math
@@ -86,7 +86,7 @@ from typing import NamedTuple
 
 from zraft.hooks.programs import HookSettings
 from zraft.raft.types import NodeId
-from zraft.wire.scriptlease import HeldLease
+from zraft.wire.script_lease import HeldLease
 
 
 def free_from(held: HeldLease | None, since_ms: float, shown: bool, others: Collection[NodeId], drift: float) -> float:

@@ -20,7 +20,7 @@ from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.programs import base_environment
 from zraft.hooks.running.guard_process import GuardProcess
 from zraft.hooks.running.guard_reports import Ended, Exited, Failed, GuardReport, Output
-from zraft.job.scriptenv import with_all_variables
+from zraft.job.script_env import with_all_variables
 from zraft.raft.types import NodeId
 from zraft.text import one_line, without_colours
 from zraft.wire.confidential import Confidential

@@ -15,7 +15,7 @@ from zraft.hooks.programs import HookSettings
 from zraft.raft.types import Term
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.script_exit import ExitReason, Result, ScriptExit
-from zraft.wire.scriptlease import CleanupResult
+from zraft.wire.script_lease import CleanupResult
 
 _SETTINGS = {"follower": "--follower-timeout", "stop": "hooks.stop.timeout_ms"}
 """What sets the timeout of each cleanup hook."""

@@ -23,7 +23,7 @@ from zraft.hooks.programs import HookSettings
 from zraft.raft.types import NodeId, Term
 from zraft.wire.event_types import HookEvent, TransferEvent
 from zraft.wire.fitness import Condition
-from zraft.wire.jobstop import Cleanup
+from zraft.wire.job_stop import Cleanup
 from zraft.wire.readiness import Course, Readiness
 
 SERVED_AFTER_MS = 30_000

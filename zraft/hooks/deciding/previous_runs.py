@@ -33,7 +33,7 @@ from zraft.wire.decoding import convert
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.events import Event
 from zraft.wire.script_exit import ExitReason
-from zraft.wire.scriptlease import Notice
+from zraft.wire.script_lease import Notice
 
 ORPHAN = "hooks.orphan"
 """The file for a guard's reports after its node has died: one JSON object per line, with all facts about the run."""

@@ -38,7 +38,7 @@ from zraft.hooks.running.guard_reports import Ended, Failed, GuardReport, Output
 from zraft.raft.types import NodeId, Role
 from zraft.text import without_colours
 from zraft.wire.event_types import HookEvent, HookState
-from zraft.wire.scriptlease import ScriptRun, StopCause
+from zraft.wire.script_lease import ScriptRun, StopCause
 
 
 class HookScheduler:

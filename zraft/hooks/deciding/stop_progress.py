@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from zraft.hooks.deciding.lifecycle import Lifecycle
 from zraft.wire.event_types import HookEvent
 from zraft.wire.script_exit import ExitReason
-from zraft.wire.scriptlease import Finishing, StopCause, StopResult
+from zraft.wire.script_lease import Finishing, StopCause, StopResult
 
 
 class StopProgress:

@@ -5,7 +5,7 @@ The lock belongs to an open file that the guard shares with its keepers. So it i
 
 import fcntl
 
-from zraft.system import filelock
+from zraft.system import file_lock
 
 
 class HookLock:
@@ -13,12 +13,12 @@ class HookLock:
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self.fd = filelock.open_file(path)
+        self.fd = file_lock.open_file(path)
         self.held = False
 
     def take(self) -> bool:
         """Take the lock if it is free; return whether it is held."""
-        self.held = self.held or filelock.try_lock(self.fd)
+        self.held = self.held or file_lock.try_lock(self.fd)
         return self.held
 
     def release(self) -> None:

@@ -19,7 +19,7 @@ from zraft.wire import sockets
 from zraft.wire.addressing import boot_id_towards, was_sent_back
 from zraft.wire.codec import SOURCE_BYTES_MAX, Codec
 from zraft.wire.link import ConnectionWatch
-from zraft.wire.scriptlease import NO_SECRET, Notice
+from zraft.wire.script_lease import NO_SECRET, Notice
 
 REPEATS_MS = (0.0, 20.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1_600.0)
 """When a notice is sent, counted from the end of the lease."""

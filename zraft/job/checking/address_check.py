@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from zraft.config import Config
 from zraft.config.job.definition import Job
 from zraft.errors import ConfigError
-from zraft.job.scriptenv import ScriptEnvironment
+from zraft.job.script_env import ScriptEnvironment
 
 
 def address_warnings(config: Config) -> Iterator[str]:
@@ -19,7 +19,7 @@ def address_warnings(config: Config) -> Iterator[str]:
         return
     from shutil import which  # noqa: PLC0415 - other clusters start faster without these
 
-    from zraft.floatingip.address import parse_all  # noqa: PLC0415
+    from zraft.floating_ip.address import parse_all  # noqa: PLC0415
 
     for event, call in calls.items():
         try:

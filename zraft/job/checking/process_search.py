@@ -74,7 +74,7 @@ def _searches(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _words(line: str) -> list[str]:
-    """Split a line. Unlike `shellwords`, this keeps the text of a word with ``*`` or ``[``, as a pattern has them."""
+    """Split a line. Unlike `shell_words`, this keeps the text of a word with ``*`` or ``[``, as a pattern has them."""
     lexer = shlex.shlex(_DESCRIPTOR.sub("", line), posix=True, punctuation_chars=True)
     lexer.whitespace_split = True
     try:

@@ -7,7 +7,7 @@ from zraft.config.job.definition import Job, mode_of
 from zraft.config.job.job_record import JobRecord
 from zraft.job import bundled
 from zraft.job.hook_names import name_in
-from zraft.job.scriptenv import ScriptEnvironment
+from zraft.job.script_env import ScriptEnvironment
 from zraft.job.state.command_words import command_text, program_text
 from zraft.text import one_line
 

@@ -2,14 +2,14 @@
 
 These modules find the facts:
 
-* `jobstate`: the one state from which every display starts.
+* `job_state`: the one state from which every display starts.
 * `runs`: the newest run on each node.
 * `standbys`: which nodes could take over.
 * `addresses`: where the floating IPs are.
 
 These put them into words:
 
-* `jobwords`: the job's fault, with advice.
+* `job_words`: the job's fault, with advice.
 * `stop_words`: a stop by an operator.
 * `finishing`: a planned stop, during which the job finishes its work.
 * `holder_words`: the wait for a power-off.

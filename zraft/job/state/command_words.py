@@ -1,7 +1,7 @@
 """What displays call the job: its whole command, the command without its variables' values, or its program."""
 
 from zraft.config.job.definition import SHELL, Script
-from zraft.job.shellwords import chain_of, without_values
+from zraft.job.shell_words import chain_of, without_values
 from zraft.text import one_line
 
 

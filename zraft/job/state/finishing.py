@@ -5,7 +5,7 @@ The `told` of a run is the node's own report of it.
 
 from zraft.job.state.runs import Run
 from zraft.raft.types import NodeId
-from zraft.wire.scriptlease import Finishing, StopCause
+from zraft.wire.script_lease import Finishing, StopCause
 
 _CAUSES: dict[str, str] = {
     StopCause.RESTART: "a restart",

@@ -1,10 +1,10 @@
 """The values of the label ``reason`` of the job's metrics.
 
-Alerts and dashboards match them, so they keep their spelling when the sentences in `jobwords` change. They have no
+Alerts and dashboards match them, so they keep their spelling when the sentences in `job_words` change. They have no
 times or counts, since each value makes a time series of its own.
 """
 
-from zraft.job.state.jobstate import Cause, Facts, Fault, JobState
+from zraft.job.state.job_state import Cause, Facts, Fault, JobState
 from zraft.job.state.standbys import conditions_of
 
 _REASONS = {

@@ -6,7 +6,7 @@ The stop is complete once the leader has recorded the *proof* that the job runs 
 import math
 
 from zraft.text import iso, one_line, spoken
-from zraft.wire.jobstop import Awaits, StopView
+from zraft.wire.job_stop import Awaits, StopView
 
 _AWAITED: dict[str | None, str] = {
     Awaits.LEADER: "the leader of the next term",

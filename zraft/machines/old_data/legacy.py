@@ -16,8 +16,8 @@ from zraft.machines.replicated.codec.checked import ANSWER_VALUES_MAX, STATE_VAL
 from zraft.machines.replicated.codec.convert import Converter, Misfit
 from zraft.machines.replicated.codec.shapes import Shape, shape_of
 from zraft.machines.replicated.codec.sharing import require_size
-from zraft.machines.replicated.typeinfo import COLLECTIONS, fits_msgspec, plain_annotation
-from zraft.machines.snapshotmarks import UNCOMPARED
+from zraft.machines.replicated.type_info import COLLECTIONS, fits_msgspec, plain_annotation
+from zraft.machines.snapshot_marks import UNCOMPARED
 
 LINKED = UNCOMPARED + b"\x92"
 """Begins a snapshot with shared objects: an array of two, their `Links` and the state."""

@@ -48,7 +48,7 @@ from zraft.machines.replicated.codec.shapes import shape_of
 from zraft.machines.replicated.codec.sharing import long_texts, require_size, size_of
 from zraft.machines.replicated.codec.table import Refused, Rules, encode
 from zraft.machines.replicated.codec.writer import Writer
-from zraft.machines.replicated.flatwarning import DOUBTED, PLACES_MAX, FlatWarning, described
+from zraft.machines.replicated.flat_warning import DOUBTED, PLACES_MAX, FlatWarning, described
 from zraft.machines.replicated.interface import (
     EXACT_CODEC,
     LEGACY_CODEC,
@@ -59,7 +59,7 @@ from zraft.machines.replicated.interface import (
 )
 from zraft.machines.replicated.names import command_name, error_name, record_name
 from zraft.machines.replicated.offer import Offer
-from zraft.machines.replicated.querytime import QueryPlace
+from zraft.machines.replicated.query_time import QueryPlace
 from zraft.machines.schemas import EXACT, GRAPHS, MASK, URLS
 from zraft.raft.types import Schema
 

@@ -15,7 +15,7 @@ from msgspec import inspect as types
 
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.scalars import is_textual
-from zraft.machines.replicated.typeinfo import COLLECTIONS, Unusable, inner_types, is_collection, parts_of, type_info
+from zraft.machines.replicated.type_info import COLLECTIONS, Unusable, inner_types, is_collection, parts_of, type_info
 from zraft.orderedset import OrderedSet
 
 Records = Mapping[type, tuple[types.Field, ...]]

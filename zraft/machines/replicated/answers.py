@@ -32,7 +32,7 @@ from zraft.machines.replicated.codec.sharing import require_size
 from zraft.machines.replicated.codec.table import CURRENT, Graph, Refused, Rules, encode
 from zraft.machines.replicated.family import subclasses_of
 from zraft.machines.replicated.names import subclass_name
-from zraft.machines.replicated.typeinfo import ANNOTATION_ERRORS, fits_msgspec, type_info
+from zraft.machines.replicated.type_info import ANNOTATION_ERRORS, fits_msgspec, type_info
 
 decode_graph = msgspec.msgpack.Decoder(Graph).decode
 

@@ -24,7 +24,7 @@ from zraft.machines.replicated.reading import (
     parameters_of,
     signature_annotations,
 )
-from zraft.machines.replicated.typeinfo import annotations_of
+from zraft.machines.replicated.type_info import annotations_of
 
 _RESERVED = {"version": "version = 2", "errors": "errors = (QueueEmpty,)", "at": ""}
 """The names that a class cannot use for a field or method, each with an example of its proper use, if it has one."""

@@ -23,7 +23,7 @@ from zraft.machines.replicated.codec.compare import Comparer
 from zraft.machines.replicated.codec.records import layout_of
 from zraft.machines.replicated.codec.scalars import is_textual
 from zraft.machines.replicated.codec.table import Refused
-from zraft.machines.replicated.typeinfo import inner_types, type_info
+from zraft.machines.replicated.type_info import inner_types, type_info
 from zraft.machines.schemas import AS_DEFAULT, AS_FIELDS, AS_VARYING, MASK
 
 CALLS = 32

@@ -39,7 +39,7 @@ from zraft.machines.replicated.codec.sharing import size_of
 from zraft.machines.replicated.codec.table import Graph, Refused, Rules, Unreadable, encode
 from zraft.machines.replicated.names import argument_name, field_name, record_name, subclass_name, titles_of_namesakes
 from zraft.machines.replicated.reading import MARK, Mark, declared_in, marked_in, parameters_of, signature_annotations
-from zraft.machines.replicated.typeinfo import fits_msgspec, type_info
+from zraft.machines.replicated.type_info import fits_msgspec, type_info
 from zraft.machines.schemas import EXACT, GRAPHS, URLS
 
 LEGACY_CODEC = 1

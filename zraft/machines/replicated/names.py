@@ -6,7 +6,7 @@ from msgspec import inspect as types
 
 from zraft.machines.replicated.annotations import Records
 from zraft.machines.replicated.base import Replicated
-from zraft.machines.replicated.typeinfo import inner_types
+from zraft.machines.replicated.type_info import inner_types
 
 
 def command_name(method: str) -> str:

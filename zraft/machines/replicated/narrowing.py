@@ -16,7 +16,7 @@ import msgspec
 from msgspec import inspect as types
 
 from zraft.machines.replicated.codec.shapes import SEQUENCE_TYPES, is_any, limits_of, scalar_type, wire_type
-from zraft.machines.replicated.typeinfo import members_of
+from zraft.machines.replicated.type_info import members_of
 from zraft.machines.schemas import wider_kind
 
 ANYTHING = "anything"

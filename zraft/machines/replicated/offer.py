@@ -31,7 +31,7 @@ from zraft.machines.replicated.names import (
     subclass_name,
 )
 from zraft.machines.replicated.reading import parameters_of
-from zraft.machines.replicated.typeinfo import is_collection, parts_of, type_info, usable_info
+from zraft.machines.replicated.type_info import is_collection, parts_of, type_info, usable_info
 from zraft.machines.replicated.unsteady import Search
 from zraft.machines.schemas import AS, AS_ANYTHING, AS_VARYING, EXACT, GRAPHS, URLS, is_partial, missing_from
 from zraft.raft.types import Schema

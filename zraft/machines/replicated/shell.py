@@ -15,7 +15,7 @@ import msgspec
 
 from zraft.errors import InvalidRequest, WrongArgument, ZraftError
 from zraft.machines.classes import SHELL_MARK
-from zraft.machines.errortext import text_of
+from zraft.machines.error_text import text_of
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.records import flattened
 from zraft.machines.replicated.codec.scalars import is_textual

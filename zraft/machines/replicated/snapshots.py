@@ -4,7 +4,7 @@ import msgspec
 
 from zraft.machines.replicated.codec.merkle import digest_of_values
 from zraft.machines.replicated.codec.table import Column, Graph, Links, Table, encode
-from zraft.machines.snapshotmarks import BY_VALUE, UNCOMPARED
+from zraft.machines.snapshot_marks import BY_VALUE, UNCOMPARED
 
 _TREE_PREFIX = UNCOMPARED + b"\x93\x02"
 """Old data: begins a snapshot of zraft 0.11. The state is a list of columns, and nodes compare these bytes.

@@ -32,7 +32,7 @@ from zraft.machines.replicated.codec.records import layout_of
 from zraft.machines.replicated.interface import interface_of
 from zraft.machines.replicated.names import argument_name, field_name
 from zraft.machines.replicated.source import Scope, scope_of, statements_of
-from zraft.machines.replicated.typeinfo import annotations_of, parts_of, type_info
+from zraft.machines.replicated.type_info import annotations_of, parts_of, type_info
 from zraft.machines.schemas import AS_VARYING
 from zraft.machines.user.tracebacks import is_own_file
 

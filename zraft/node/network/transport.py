@@ -65,7 +65,7 @@ from zraft.wire.link import ConnectionWatch
 from zraft.wire.moves import may_be_clone
 from zraft.wire.poller import Poller
 from zraft.wire.requests import LinkFaults, Outcome, Reply
-from zraft.wire.scriptlease import PeerMessage
+from zraft.wire.script_lease import PeerMessage
 from zraft.wire.sockets import PEER_QUEUE_MAX, Socket, SocketFactory, SocketOptions, bind, bind_held
 
 CLIENT_QUEUE_MAX = 20_000

@@ -34,7 +34,7 @@ from zraft.wire.requests import (
     Reply,
 )
 from zraft.wire.script_exit import Result, result_of
-from zraft.wire.scriptlease import PeerMessage
+from zraft.wire.script_lease import PeerMessage
 
 SHORT_S = tuple(0.0001 * 2**power for power in range(17))
 """Histogram bucket bounds for durations of 0.1 ms to 6.6 s."""

@@ -27,7 +27,7 @@ from zraft.storage.write_queue import DiskNews, Draft, State, WriteQueue
 from zraft.wire.confidential import Confidential
 from zraft.wire.generations import Generation
 from zraft.wire.requests import Batch, Outcome, Reply
-from zraft.wire.scriptlease import PeerMessage
+from zraft.wire.script_lease import PeerMessage
 
 SLOW_WRITE_MS = 50.0
 """A write that takes longer than this to be durable is logged."""

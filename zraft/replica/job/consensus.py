@@ -7,7 +7,7 @@ from typing import Protocol
 
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.types import EntryId, EntryKind, Index, NodeId, Role, Term
-from zraft.wire.scriptlease import LeaseState
+from zraft.wire.script_lease import LeaseState
 
 
 class AppliedLog(Protocol):

@@ -13,8 +13,8 @@ from zraft.raft.types import NodeId, Report, Term
 from zraft.replica.job.consensus import AppliedLog, Consensus
 from zraft.replica.job.lease_notices import LeaseNotices
 from zraft.wire.fitness import condition_in
-from zraft.wire.jobstop import Cleanup
-from zraft.wire.scriptlease import ScriptLease
+from zraft.wire.job_stop import Cleanup
+from zraft.wire.script_lease import ScriptLease
 
 
 class Contact(NamedTuple):

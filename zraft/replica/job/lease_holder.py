@@ -5,7 +5,7 @@ later in the turn, which sends the guard the orders for the hooks that are due.
 
 The script lease of a term permits the lease holder to run the job. `zraft.hooks.deciding.guarantee` proves that
 the job never runs on two nodes at once, and the comments here name the steps of that proof.
-`zraft.wire.scriptlease` defines what the log says of a lease. `placement` decides whether a node *should* run the job.
+`zraft.wire.script_lease` defines what the log says of a lease. `placement` decides whether a node *should* run the job.
 
 The next leader normally waits until the old lease has expired. To spare it that wait, the lease holder draws two
 secrets, and the log gets their hashes. A *claim* is a term with its two secrets. The guard later reveals one secret in
@@ -38,7 +38,7 @@ from zraft.replica.job.power_off import PowerOff
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.power_off import PowerOffView
 from zraft.wire.script_exit import ExitReason
-from zraft.wire.scriptlease import SECRET_BYTES, Claim, Finishing, Notice, StopCause
+from zraft.wire.script_lease import SECRET_BYTES, Claim, Finishing, Notice, StopCause
 
 RENEWALS_PER_HEARTBEAT = 2
 """Upper limit of renewals sent to the guard per heartbeat interval; reads confirm far more rounds."""

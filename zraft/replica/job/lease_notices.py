@@ -14,7 +14,7 @@ from zraft.raft.state import EndedLeader
 from zraft.raft.types import NodeId, Term
 from zraft.replica.environment import Clock
 from zraft.replica.job.consensus import AppliedLog, Consensus
-from zraft.wire.scriptlease import Notice, decode_notice, encode_notice, shows
+from zraft.wire.script_lease import Notice, decode_notice, encode_notice, shows
 
 CAMPAIGN_EVERY_MS = 50.0
 """Delay between the elections that two successors start, one after the other, after the leader's process has ended."""

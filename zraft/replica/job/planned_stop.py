@@ -18,7 +18,7 @@ from zraft.raft.transfer import PlannedTransfer
 from zraft.replica.job.consensus import AppliedLog
 from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.wire.fitness import Condition
-from zraft.wire.scriptlease import StopCause
+from zraft.wire.script_lease import StopCause
 
 
 class PlannedStop(msgspec.Struct):

@@ -30,7 +30,7 @@ from zraft.replica.job.last_holder import LastHolder
 from zraft.wire.event_types import HookEvent
 from zraft.wire.power_off import HolderState, PowerOffView
 from zraft.wire.script_exit import Result, ScriptExit
-from zraft.wire.scriptlease import ScriptLease
+from zraft.wire.script_lease import ScriptLease
 
 
 class _Attempt(NamedTuple):

@@ -19,7 +19,7 @@ from zraft.replica.job.placement import Placement
 from zraft.wire.confidential import Confidential
 from zraft.wire.fitness import failed_hook_warning, repair_warning, why_not_fit
 from zraft.wire.power_off import HolderState, PowerOffView
-from zraft.wire.scriptlease import LeaseView
+from zraft.wire.script_lease import LeaseView
 
 
 class _Wait(NamedTuple):

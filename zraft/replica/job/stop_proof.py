@@ -20,8 +20,8 @@ from zraft.replica.environment import Clock
 from zraft.replica.job.consensus import AppliedLog
 from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.wire.fitness import Condition, condition_in
-from zraft.wire.jobstop import Awaits, Cleanup, StandingStop, StopProved, StopView
-from zraft.wire.scriptlease import entry_data
+from zraft.wire.job_stop import Awaits, Cleanup, StandingStop, StopProved, StopView
+from zraft.wire.script_lease import entry_data
 
 
 class _Lack(NamedTuple):

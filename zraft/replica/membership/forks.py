@@ -15,7 +15,7 @@ from typing import NamedTuple
 from zraft.raft.core import Raft
 from zraft.raft.ready import Note
 from zraft.raft.types import NodeId, Term
-from zraft.wire import splitbrain
+from zraft.wire import split_brain
 from zraft.wire.generations import Generation, Side
 
 NOTES = ("second_leader", "contradicted")
@@ -63,7 +63,7 @@ class Forks:
         if now >= sign.until:
             return []
         node = self._raft.id
-        steps = splitbrain.replacement(node, sign.leader, has_joined_hosts=self._raft.settings.is_joined_host)
+        steps = split_brain.replacement(node, sign.leader, has_joined_hosts=self._raft.settings.is_joined_host)
         conflict = (
             f"the leader {sign.leader} contradicts what {node} has committed, as after {node} was set back to an old"
             f" image; to repair {node}: {steps}"

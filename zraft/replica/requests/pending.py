@@ -66,7 +66,7 @@ from zraft.wire.requests import (
     Reply,
     TransferRequest,
 )
-from zraft.wire.scriptlease import Drain, Pause, entry_data
+from zraft.wire.script_lease import Drain, Pause, entry_data
 from zraft.wire.transfer_words import BY_COMMAND
 
 REQUESTS_MAX = 16_384

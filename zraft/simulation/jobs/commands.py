@@ -10,7 +10,7 @@ operator ignores the answers.
 from collections.abc import Callable
 from functools import partial
 
-from zraft.client.job.removal import has_ended_script, overlap_warning, unbounded_lease
+from zraft.admin.job.removal import has_ended_script, overlap_warning, unbounded_lease
 from zraft.raft.leader import Leader
 from zraft.raft.membership import Change, Refused
 from zraft.raft.types import NodeId

@@ -12,8 +12,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.floatingip.commandline import Call
-from zraft.floatingip.reports import Report, sentence
+from zraft.floating_ip.command_line import Call
+from zraft.floating_ip.reports import Report, sentence
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.guard.protocol import RunOrder

@@ -11,8 +11,8 @@ the deployed program behaves; ``without_script`` lists the hosts whose configura
 from collections.abc import Callable, Mapping
 from math import inf
 
-from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.verdict import judge
+from zraft.admin.observe.findings import Level, Verdict
+from zraft.admin.observe.verdict import judge
 from zraft.raft.types import NodeId
 from zraft.simulation.jobs.cluster import JobCluster
 from zraft.simulation.jobs.host import JobProcess

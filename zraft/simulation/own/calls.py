@@ -15,7 +15,7 @@ from zraft.machines.registry import describer
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.answers import is_exception
 from zraft.machines.replicated.interface import Method, decode_request
-from zraft.machines.replicated.typeinfo import type_info
+from zraft.machines.replicated.type_info import type_info
 from zraft.simulation.machines import request_methods
 from zraft.simulation.own.values import TRIES_MAX, Values
 from zraft.simulation.timeline import chance

@@ -14,7 +14,7 @@ from zraft.raft.types import EntryKind, Index, NodeId, Term, decode_membership
 from zraft.simulation.context import Context
 from zraft.simulation.power_off.setup import Setup
 from zraft.simulation.violation import Violation
-from zraft.wire.scriptlease import PeerMessage, ScriptLease, read_entry
+from zraft.wire.script_lease import PeerMessage, ScriptLease, read_entry
 
 ROUNDING_MS = 1.0
 """The settings of a node are whole milliseconds."""

@@ -20,7 +20,7 @@ from zraft.simulation.power_off.setup import Setup
 from zraft.simulation.timeline import STALE, chance, log_uniform
 from zraft.storage.wal import Storage
 from zraft.wire.generations import Generation
-from zraft.wire.scriptlease import PeerMessage
+from zraft.wire.script_lease import PeerMessage
 
 FAILING_STOPS = (0, 0, 0, 1, 2, 4)
 """After each start of the service, the follower hook fails one of these numbers of times."""

@@ -20,7 +20,7 @@ from typing import Any, Literal, get_args, get_origin
 
 import msgspec
 
-from zraft.machines.errortext import text_of
+from zraft.machines.error_text import text_of
 from zraft.machines.replicated import models
 from zraft.machines.replicated.annotations import PLAIN, SEQUENCE, conversion_for, default_of, has_class, set_field
 from zraft.machines.replicated.codec import table

@@ -20,7 +20,7 @@ from zraft.machines.replicated.codec.records import Layout, layout_of
 from zraft.machines.replicated.codec.scalars import SCALARS, is_textual, is_url_or_secret
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.family import subclasses_of
-from zraft.machines.replicated.typeinfo import members_of, parts_of, type_info, usable_info
+from zraft.machines.replicated.type_info import members_of, parts_of, type_info, usable_info
 
 SCALAR_TYPES: dict[type, type] = {
     types.NoneType: type(None),

@@ -1,0 +1,34 @@
+"""Warnings for the commands that deny a job its stop grace. No I/O.
+
+A planned stop gives the job its *stop grace* to finish its work. Removing the job's node or resuming hooks may instead
+end the job within the shorter ``--grace``.
+
+In a status, `script` is the node's last run of the job, and `office` is the script lease.
+"""
+
+from zraft.wire.requests import Status
+from zraft.wire.script_lease import RunState
+
+
+def removal_note(status: Status | None) -> str:
+    """Return a note if the removal of this member would deny its job the stop grace; else an empty string."""
+    run = None if status is None else status.script
+    if status is None or run is None or not run.stop_grace_ms or run.state != RunState.RUNS:
+        return ""
+    loss = f"removing {status.node} gives its job only --grace, not the stop grace of {run.stop_grace_ms / 1_000:g} s"
+    if run.finishing is not None:
+        return f"{loss}. To let a job finish, wait for its end before you remove its node"
+    return f"{loss}. To let a job finish, drain its node first: zraft member drain {status.node}"
+
+
+def resume_note(status: Status | None) -> str:
+    """Return a note if the end of a pause denies this member's job the stop grace; else an empty string."""
+    if status is None or status.script is None or status.office is None:
+        return ""
+    run = status.script
+    has_outlived_term = status.office.paused and run.state == RunState.RUNS and run.term != status.term
+    if not (run.stop_grace_ms and has_outlived_term):
+        return ""
+    return (
+        f"the job on {status.node} gets only --grace, not its stop grace, because leadership changed during the pause"
+    )

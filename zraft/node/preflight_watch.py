@@ -1,0 +1,55 @@
+"""Repeats the preflight check of the job in a thread, so that a slow file system never blocks the loop.
+
+The *preflight check* finds out whether this host could start a hook, without running it.
+"""
+
+import threading
+from collections.abc import Sequence
+
+from zraft.hooks.checking.preflight import Needs, why_cannot_run
+from zraft.job.script_env import env_file_error
+from zraft.text import one_line
+
+EVERY_S = 3.0
+_FAILURE_LENGTH_MAX = 400
+"""The longest text of a failure. It is short because each heartbeat carries it."""
+
+
+class PreflightWatch:
+    """Knows whether this host could start `job`, and read `env_files`. The job's first check runs at once."""
+
+    def __init__(self, job: Needs | None, env_files: Sequence[str] = (), power_off: Needs | None = None) -> None:
+        self._job = job
+        self._env_files = env_files
+        self.file_errors: list[str] = []
+        """Why `env_files` cannot be read. The node stays fit, since it still has the last good values."""
+        self._power_off = power_off
+        self.power_off_failure = ""
+        """Why the power-off hook could not start. The node stays fit, since it needs that only after a lost host."""
+        self._is_due = threading.Event()
+        """Set to wake the thread before `EVERY_S` is over."""
+        self._is_closed = False
+        self.failure = self._check()
+        """What the newest check has found. It stays as it is while the file system does not answer."""
+        threading.Thread(target=self._repeat, name="preflight", daemon=True).start()
+
+    def follow(self, job: Needs) -> None:
+        """Check this job from now on, and do so at once."""
+        self._job = job
+        self._is_due.set()
+
+    def close(self) -> None:
+        """Let the thread end. This does not wait for it, since it may hang."""
+        self._is_closed = True
+        self._is_due.set()
+
+    def _check(self) -> str:
+        return "" if self._job is None else one_line(why_cannot_run(self._job))[:_FAILURE_LENGTH_MAX]
+
+    def _repeat(self) -> None:
+        while not self._is_closed:
+            self._is_due.wait(EVERY_S)
+            self._is_due.clear()
+            self.failure = self._check()
+            self.power_off_failure = "" if self._power_off is None else one_line(why_cannot_run(self._power_off))
+            self.file_errors = [one_line(error) for error in map(env_file_error, self._env_files) if error]
