@@ -58,7 +58,7 @@ def test_row_of_a_node_in_another_generation_is_bad(monkeypatch):
 
 
 def test_row_in_a_split_brain_names_its_side(monkeypatch):
-    monkeypatch.setattr(node_row, "split_brain", lambda statuses: True)
+    monkeypatch.setattr(node_row, "rival_sides", lambda statuses: True)
     assert summary(status_of("n1", leader="n2")) == ("!", "follower", f"{node_row.SPLIT_BRAIN}: side of n2")
 
 

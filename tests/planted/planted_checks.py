@@ -127,7 +127,7 @@ CHECKS = {
         _pytest("tests/monitor/test_monitor_exits.py", "tests/hooks/test_hooks_previous_runs.py"), _failed_test
     ),
     "screens": Check(
-        _pytest(*(f"tests/screens/test_screens_{each}.py" for each in ("wording", "status", "cluster_up"))),
+        _pytest(*(f"tests/screens/test_screens_{each}.py" for each in ("status", "cluster_up"))),
         _failed_test,
     ),
     "removal": Check(

@@ -183,7 +183,7 @@ class LogChecker:
             if is_return and index > floor:
                 floor = index
                 newest = operation
-            elif not is_return and newest is not None and _is_too_early(operation, index, floor):
+            elif not is_return and newest is not None and _is_premature(operation, index, floor):
                 raise _violation(
                     operation, f"it took effect at {index}, but this had returned before: {describe(newest)}"
                 )
@@ -199,7 +199,7 @@ def _is_same(answer: bytes, wanted: bytes) -> bool:
     return answer == wanted or (wanted in _UNKNOWN and answer.startswith(wanted))
 
 
-def _is_too_early(operation: Operation, index: int, floor: int) -> bool:
+def _is_premature(operation: Operation, index: int, floor: int) -> bool:
     """Return whether an operation at `index` misses one that had returned at index `floor` before it was invoked."""
     if operation.kind is Kind.STALE:
         return False
