@@ -38,6 +38,12 @@ def test_whole_cluster_is_ok() -> None:
     assert verdict() == (Level.OK, "Leader: n2 (12 min). 5 of 5 nodes up; tolerates 2 failures.", "")
 
 
+def test_leader_of_an_old_release_is_named() -> None:
+    level, _, advice = verdict(n2=status("n2", version="0.20.0"))
+    assert level == Level.DEGRADED and advice.startswith("n2 runs a version of zraft that is too old, but leads.")
+    assert verdict(n2=status("n2", version="0.21.0")) == verdict()
+
+
 @pytest.mark.parametrize("role", ["follower", "pre_candidate"])
 def test_voter_without_its_data_does_not_count(role: str) -> None:
     assert verdict(n2=status("n2", lost_data=["n4"]), n4=status("n4", role=role)) == (

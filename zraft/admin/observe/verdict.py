@@ -29,6 +29,7 @@ from zraft.job.state.job_words import explain, handover
 from zraft.job.state.sentences import LAST_OUTPUT, are, capitalized, listed, sentence
 from zraft.job.state.standbys import held_back, unfit_nodes
 from zraft.raft.types import NodeId
+from zraft.releases import is_old_release
 from zraft.text import spoken
 from zraft.wire import split_brain
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
@@ -142,6 +143,9 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
         return
     yield Finding(Kind.SERVES, Level.OK, f"{who} {_how_many(nodes)}; {_tolerance(nodes)}.")
     yield from _degraded_by(Kind.STALLED, _about_stalled(nodes, nodes.answering))
+    if is_old_release(leader.version):  # A request for a vote names no version, so it can win before it is shut out.
+        too_old = f"{leader.node} {StallReason.TOO_OLD}, but leads. Stop it, upgrade it, and start it."
+        yield Finding(Kind.STALLED, Level.DEGRADED, advice=(too_old,))
     yield from _degraded_by(Kind.BROKEN_LINKS, about_links(nodes))
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
         yield Finding(Kind.UNHEALTHY, Level.DEGRADED, advice=(f"{are(ill)} not healthy. Run: zraft status {ill[0]}",))
