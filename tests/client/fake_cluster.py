@@ -13,9 +13,10 @@ import zmq
 
 from tests.machines.queries import query_all
 from zraft.config import Cluster, Config, Election, Node, Sessions
+from zraft.machines import feature_level
 from zraft.machines.kv.store import KeyValueStore
-from zraft.machines.state import Machines
-from zraft.raft.types import Entry, EntryKind
+from zraft.machines.state import OWN_SESSION, Machines
+from zraft.raft.types import FEATURE_LEVEL, Entry, EntryKind
 from zraft.system.descriptors import Bell
 from zraft.wire import requests
 from zraft.wire.codec import REQUEST_KINDS, Codec
@@ -74,6 +75,11 @@ class FakeCluster:
         self.changed = threading.Condition()
         self.nodes = {name: FakeNode(self, name) for name in names}
 
+    def enable_all_features(self) -> None:
+        """Raise the feature level, as the first leader of a real cluster does."""
+        batch = requests.Batch(OWN_SESSION, 0, feature_level.MACHINE, feature_level.commands(FEATURE_LEVEL, {}))
+        self.commit(EntryKind.COMMAND, msgspec.msgpack.encode(batch))
+
     def start(self, *names: str) -> None:
         for name in names or self.nodes:
             self.nodes[name].start()
@@ -131,6 +137,8 @@ class FakeCluster:
             role = "leader" if name == self.leader else "follower"
             status = requests.Status(name, "", role, 1, self.leader, None, 0, 0, 0, 0, 0, True, 0.0, 1)
             return Reply(0, Outcome.DONE, msgspec.to_builtins(status))
+        if isinstance(request, requests.HooksRestart):  # Each node reads its files again.
+            return Reply(0, Outcome.DONE)
         if name != self.leader:
             return Reply(0, Outcome.REFUSED, None, self.leader, "does not lead")
         if batch is not None and not self.machines.has(batch.machine):

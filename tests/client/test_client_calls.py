@@ -111,6 +111,7 @@ def test_batch_is_limited_in_count_and_bytes(cluster: FakeCluster, connect: Conn
 
 
 def test_large_results_are_split_over_several_replies(cluster: FakeCluster, connect: Connect) -> None:
+    cluster.enable_all_features()
     cluster.start()
     kv = connect().kv
     value = bytes(900_000)

@@ -96,8 +96,9 @@ def test_events_are_filtered_by_time_and_kind(shared: Cluster, handed_over: tupl
     assert [event["wall_ms"] for event in events] == sorted(event["wall_ms"] for event in events)
     transfers = [(event["node"], event["data"]) for event in events if event["kind"] == "transfer"]
     assert len(transfers) == 2  # Two nodes write them at the same moment, so their order is open.
-    assert (first, {"target": second, "done": True, "why": "stopping"}) in transfers
-    assert (second, {"leader": first, "done": True, "why": "stopping"}) in transfers
+    done = {"done": True, "why": "stopping", "reason": "stopping"}
+    assert (first, {"target": second, **done}) in transfers
+    assert (second, {"leader": first, **done}) in transfers
 
     def among_known(line: str) -> list[dict]:
         """Leave out newer events: the restarted node may still be running its follower hook."""

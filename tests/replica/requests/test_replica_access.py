@@ -248,7 +248,7 @@ def test_follower_that_learns_of_a_revocation_by_a_read_does_not_answer_it(clust
     assert cluster.answered(cluster.ask(cluster.follower, asked, client=b"gone")).outcome == Outcome.DENIED
 
 
-def test_no_entry_for_keys_is_written_while_a_member_is_missing() -> None:
+def test_new_cluster_creates_a_key_while_a_member_is_missing() -> None:
     cluster = VirtualCluster(mount=lambda: {keys.MACHINE: Keys()})
     cluster["n1"].start()
     cluster["n2"].start()
@@ -257,11 +257,6 @@ def test_no_entry_for_keys_is_written_while_a_member_is_missing() -> None:
     batch = cluster.batch(session, Create("a", public("a"), "read"), machine=keys.MACHINE)
     assert cluster.call(leader, Commands(0), batch).outcome == Outcome.REFUSED, "it may answer in a moment"
     cluster.run(2_000)
-    reply = cluster.call(leader, Commands(0), batch)
-    assert reply.outcome == Outcome.INVALID and reply.message.endswith("or do not answer: n3")
-    assert not leader.machines.keys.by_public
-    cluster["n3"].start()
-    cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 3)
     assert cluster.call(leader, Commands(0), batch).outcome == Outcome.DONE
 
 
