@@ -222,7 +222,7 @@ class Host:
         self.is_frozen = False
         self.late_reports = None
         self._reports = []
-        self._queues[-1].orphan()
+        self._queues[-1].orphan(self._now_ms)
 
     def crash_guard(self) -> None:
         """End the guard. Its keeper kills the hook; the node starts a guard for the cleanup, and exits."""

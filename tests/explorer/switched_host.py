@@ -113,7 +113,7 @@ class SwitchedHost(Host):
         lease.power_off.heard(other, 0 if heartbeat is None else heartbeat.term, self._now_ms)
         if heartbeat is not None:
             condition = Condition(cleanup=heartbeat.cleanup, is_cleaning=heartbeat.is_cleaning, has_power_off=True)
-            lease.last_holder.reported(other, heartbeat.term, msgspec.to_builtins(condition))
+            lease.last_holder.reported(other, heartbeat.term, msgspec.to_builtins(condition), self._now_ms)
         if self._is_powering_off:
             self.reached |= {Situation.CANCELLED_POWER_OFF}
 

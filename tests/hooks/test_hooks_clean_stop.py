@@ -56,7 +56,7 @@ def test_leader_hook_that_could_not_be_started_needs_none():
 def test_signs_of_life_are_due_only_while_the_service_is_being_stopped():
     guard = leading()
     assert guard.queue.stopping_term is None
-    guard.queue.orphan()
+    guard.queue.orphan(0)
     guard.turn()
     assert guard.queue.stopping_term == TERM
     guard.finish()

@@ -126,7 +126,7 @@ def test_restart_that_cannot_start_leaves_the_cleanup_of_earlier_runs_due():
     worker.run(3)
     worker.start()
     worker.queue.ended(RunEnd(has_failed=True), worker.hooks.now_ms)
-    worker.queue.orphan()
+    worker.queue.orphan(0)
     assert not worker.releases()
     worker.queue.start_next(worker.hooks.now_ms)
     worker.queue.ended(RunEnd(0, is_done=True), worker.hooks.now_ms)

@@ -33,7 +33,7 @@ def led(guard: Guard) -> Guard:
 @pytest.mark.parametrize(("event", "ends"), [("candidate", 1), ("follower", 0), ("stop", 0), ("leader", 1)])
 def test_script_ends_with_its_node_unless_it_cleans_up(guard: Guard, event: str, ends: int) -> None:
     guard.order(1, event, grace_ms=60_000)
-    guard.queue.orphan()
+    guard.queue.orphan(0)
     assert guard.queue.take_actions() == [End("node_died", 4_000, 0)] * ends
 
 
@@ -92,7 +92,7 @@ def test_stop_does_not_wait_for_notification(guard: Guard) -> None:
 def test_cleanup_follows_when_retry_cannot_start(led: Guard) -> None:
     led.lead(4)
     led.finish(UNSTARTED)
-    led.queue.orphan()
+    led.queue.orphan(0)
     led.turn()
     assert led.started[-1] == 5
 
@@ -153,7 +153,7 @@ def test_node_may_repeat_cleanup_that_guard_failed_to_start(led: Guard, lacked: 
 
 def test_cleanup_without_a_free_process_is_tried_again(led: Guard) -> None:
     """What a leader script has done must be undone; the limit of processes may be reached for a moment only."""
-    led.queue.orphan()
+    led.queue.orphan(0)
     led.turn()
     led.finish(RunEnd(has_failed=True, lacked="no process"))
     assert not led.queue.idle, "the guard must not exit"

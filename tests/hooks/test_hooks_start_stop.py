@@ -7,15 +7,12 @@ from pathlib import Path
 import pytest
 
 from tests.hooks.hooks_rig import lease
-from tests.hooks.scheduler_rig import hook_event
 from zraft import config
 from zraft.config.job.definition import Script
 from zraft.errors import ConfigError
-from zraft.hooks.deciding.start_stop import StartStopWatch
 from zraft.hooks.programs import hook_settings
 from zraft.job import bundled
 from zraft.job.checking.start_check import check_hooks
-from zraft.wire.event_types import HookEvent
 
 NODES = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"
 
@@ -80,18 +77,6 @@ def test_guard_does_not_wait_for_a_stop_script_that_is_not_due(guard) -> None:
 
 
 @pytest.mark.parametrize(
-    ("ending", "durations", "warns"),
-    [("ended", [9000], True), ("ended", [9000, 7900], False), ("killed", [9000], False)],
-)
-def test_slow_stop_script_is_reported_after_the_restart(tmp_path: Path, ending, durations, warns) -> None:
-    settings = hook_settings(load(tmp_path, "leader: /a, stop: /b"), "n1", {})
-    start = hook_event(ending, hook="/a")
-    stops = [hook_event("ended", "stop", hook="/b", duration_ms=each) for each in durations]
-    watch = StartStopWatch(settings, [event for stop in stops for event in (start, stop)])
-    assert ("7,945 ms" in watch.warning(0)) == warns
-
-
-@pytest.mark.parametrize(
     ("run", "line"),
     [
         ("systemctl start app",) * 2,
@@ -142,25 +127,3 @@ def test_user_that_cannot_read_the_configuration_is_warned_about(tmp_path: Path)
 def test_list_in_place_of_a_script_gets_an_example(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r'{run: \[/bin/sh, -c, "docker start x"\]}'):
         load(tmp_path, "leader: [docker, start, x]")
-
-
-@pytest.mark.parametrize(
-    ("hooks", "warns"),
-    [
-        ("leader: /a, follower: /b", True),
-        ("leader: {run: /a, mode: service}, follower: /b", False),
-        ("leader: /a", False),
-    ],
-)
-def test_interrupted_start_script_is_reported_from_its_first_run(tmp_path: Path, hooks, warns) -> None:
-    watch = StartStopWatch(hook_settings(load(tmp_path, hooks), "n1", {}))
-    logged = watch.observe(hook_event("killed", hook="/a"), 0, leads=False)
-    assert logged == watch.warning(0) and ("mode: oneshot" in logged) == warns
-
-
-def test_cleanup_that_still_runs_is_reported_once_it_outlasts_the_wait() -> None:
-    watch = StartStopWatch(hook_settings(load(bundled.DIRECTORY, "leader: /a, follower: /b"), "n1", {}))
-    watch.observe(HookEvent(hook="/a", seq=1, event="leader", term=1, state="ended"), 0, leads=True)
-    watch.observe(HookEvent(hook="/b", seq=2, event="follower", term=1, state="started"), 0, leads=False)
-    assert not watch.warning(1_000)
-    assert "the follower hook has taken longer" in watch.warning(60_000)

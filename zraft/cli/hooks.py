@@ -44,7 +44,6 @@ from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
 from zraft.hooks.checking.host_loss import power_off_ms
 from zraft.hooks.deciding.guarantee import parts, waits_ms
-from zraft.hooks.deciding.start_stop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.job.checking.shell_check import check_commands
 from zraft.job.checking.start_check import check_hooks, with_bundled
@@ -106,7 +105,7 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     else:
         any_node = found.nodes[0].id if found.nodes else "n1"
         settings = hook_settings(found, any_node, {})
-        warnings += _of_running_nodes(written, settings)
+        warnings += _of_running_nodes(written)
     if as_json:
         checked = (
             {} if settings is None else {"programs": _as_keys(found, settings), "handover": _handover(found, settings)}
@@ -121,18 +120,11 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
         print_note(note)
 
 
-def _of_running_nodes(config: Config, settings: HookSettings) -> list[str]:
-    """Return how this host's nodes differ from the file, and how long the next leader waits for a follower hook.
-
-    Running nodes report that wait as advice. If none reports its settings, the wait is computed from `settings`.
-    """
+def _of_running_nodes(config: Config) -> list[str]:
+    """Return how this host's nodes differ from the file."""
     answers = drift.running(config)
     differing = drift.by_text(drift.file_warnings(config, answers, shown="hooks"))
-    reports = drift.reports(answers)
-    advice = drift.by_text({name: [each.advice] for name, each in reports.items() if each.advice})
-    lines = [one_line(f"{names}: {text}") for text, names in (differing | advice).items()]
-    lines += edited_samples(config, answers)
-    return lines if reports else [*filter(None, [describe_bound(settings)])]
+    return [*(one_line(f"{names}: {text}") for text, names in differing.items()), *edited_samples(config, answers)]
 
 
 def _command_line(event: str, program: Program) -> list[str]:

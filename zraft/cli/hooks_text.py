@@ -24,6 +24,7 @@ _PAIR = ("leader", "follower")
 _MODES = {Mode.ANY: "may exit or keep running", Mode.ONESHOT: "oneshot", Mode.SERVICE: "must keep running"}
 _FAILURES = {
     OnFailure.STEP_DOWN: "a failure causes a failover",
+    OnFailure.BLOCK: "retried after a failure, which blocks a failover",
     OnFailure.RETRY: "retried after a failure",
     OnFailure.IGNORE: "failures are ignored",
 }

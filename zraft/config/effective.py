@@ -67,8 +67,6 @@ class Report(msgspec.Struct, frozen=True):
     """The file that a restart reads again; empty if there is none."""
     settings: dict[str, Setting]
     is_supervised: bool = False
-    advice: str = ""
-    """For ``zraft hooks check``: how long the next leader waits for the cleanup after the leader hook's exit."""
     script_pid: int | None = None
     """The process of the job."""
     script_lines: tuple[str, ...] = ()

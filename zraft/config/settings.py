@@ -18,7 +18,7 @@ import msgspec
 from zraft.config import endpoints
 from zraft.config.environment import PREFIX, nearest
 from zraft.config.project_paths import Base
-from zraft.config.schema import OPTIONS, PROGRAMS, RETRIED_EVENTS, SECTIONS, Config, HookCheck, HookProgram, Node
+from zraft.config.schema import OPTIONS, PROGRAMS, SECTIONS, Config, HookCheck, HookProgram, Node
 from zraft.config.typos import is_misplaced, may_affect_connection
 from zraft.config.yaml_reader import Place, missing_space, read
 from zraft.keys import is_secret
@@ -39,8 +39,13 @@ _CHECK = "hooks.check"
 _LEADER = "hooks.leader"
 _PROGRAM_KEYS = frozenset(f"hooks.{event}" for event in PROGRAMS)
 """Options whose value is a program."""
-_RETRIED = tuple(f"hooks.{event}" for event in RETRIED_EVENTS)
-_ONLY_FOR = {"mode": (_LEADER,), "on_success": (_LEADER,), "on_failure": (_LEADER, *_RETRIED)}
+_ON_FAILURE: dict[str, Any] = {
+    _LEADER: Literal["step_down", "retry", "ignore"],
+    "hooks.follower": Literal["block", "retry", "ignore"],
+    "hooks.leader_changed": Literal["retry", "ignore"],
+}
+"""The values of `on_failure`, for each program that may have it."""
+_ONLY_FOR = {"mode": (_LEADER,), "on_success": (_LEADER,), "on_failure": tuple(_ON_FAILURE)}
 """The fields that only some programs may have."""
 _VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
@@ -346,9 +351,9 @@ class _ProgramReader:
             return self._refuse((name,), f"is only for {', '.join(_ONLY_FOR[name])}; remove it")
         if name == "stop_signal" and isinstance(value, str):
             value = signal_name(value)
-        is_retried = name == "on_failure" and self._key in _RETRIED
+        kind = _ON_FAILURE[self._key] if name == "on_failure" else self._fields[name].type
         try:
-            found = convert(value, Literal["retry", "ignore"] if is_retried else self._fields[name].type, strict=True)
+            found = convert(value, kind, strict=True)
         except ValueError as error:
             return self._refuse((name,), str(error))
         if isinstance(found, str) and (not found or "\0" in found):

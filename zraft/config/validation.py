@@ -27,7 +27,6 @@ _CONTROL = "supervisor.control"
 _YIELD = "hooks.yield_after_ms"
 _GRACE = "hooks.grace_ms"
 _POWER_OFF = "hooks.power_off"
-_ON_POWER_OFF_FAILURE = "hooks.on_power_off_failure"
 _STOP_GRACE = "hooks.stop_grace_ms"
 
 
@@ -242,11 +241,10 @@ def _power_off(settings: Settings) -> Iterator[str]:
     if settings.values[_POWER_OFF] is None:
         return
     place = settings.origins.get(_POWER_OFF) or f"{settings.sources[_POWER_OFF]}: {_POWER_OFF}"
-    leader = settings.values["hooks.leader"]
     follower = settings.values["hooks.follower"]
     removal = "or remove the power-off hook with --power-off-script none"
-    if not (isinstance(leader, HookProgram) and leader.mode == "oneshot"):
-        yield f"{place}: is for a leader hook that starts a service and exits; give --leader-mode oneshot, {removal}"
+    if settings.values["hooks.leader"] is None:
+        yield f"{place}: needs a job; give --leader-script, {removal}"
     elif follower is None:
         yield f"{place}: needs a follower hook that stops the service; give --follower-script, {removal}"
     elif isinstance(follower, HookProgram) and follower.on_failure == "ignore":
@@ -271,9 +269,6 @@ def _hook_warnings(settings: Settings) -> Iterator[tuple[str, str]]:
             " them, but hooks.follower is not set; set it, or use another mode"
         )
         yield at["hooks.leader"], text
-    if value[_ON_POWER_OFF_FAILURE] == "block" and value[_POWER_OFF] is None:
-        text = f"{_ON_POWER_OFF_FAILURE}: block has no effect without a power-off hook; add --power-off-script"
-        yield at[_ON_POWER_OFF_FAILURE], text
 
 
 def _nodes(nodes: list[dict[str, Any]], at: dict[str, str]) -> Iterator[str]:

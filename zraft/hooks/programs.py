@@ -169,11 +169,34 @@ class HookSettings(msgspec.Struct, frozen=True):
     """How long the job may take to finish at a planned stop; 0 if it is stopped as after a fault."""
     must_power_off: bool = False
     """Whether the job stays down while the `power_off` hook fails."""
+    rebooted_term: Term = 0
+    """The leases of this node up to this term ran before the kernel's last boot."""
 
     @property
     def has_power_off(self) -> bool:
-        """Whether there is a `power_off` hook. The configuration then has a ``oneshot`` with a follower hook."""
+        """Whether there is a `power_off` hook. The configuration then has a follower hook too."""
         return "power_off" in self.programs
+
+    def blocks(self, event: str) -> bool:
+        """Return whether the job counts as down only once the hook of this event has exited with 0.
+
+        The follower hook's `on_failure` decides that for the stop hook too.
+        """
+        if event not in CLEANERS or event not in self.programs:
+            return False
+        follower = self.programs.get("follower")
+        has_opted_out = follower is not None and follower.on_failure in (OnFailure.RETRY, OnFailure.IGNORE)
+        is_users = self.has_script and self.programs[event].own_command is not None
+        return self.has_power_off or (is_users and not has_opted_out)
+
+    @property
+    def needs_clean_stop(self) -> bool:
+        """Whether the follower hook `blocks`."""
+        return self.blocks("follower")
+
+    def spares_daemon(self, event: str) -> bool:
+        """Return whether the hook of this event runs before zraft signals what the leader hook has left."""
+        return self.blocks(event) and "leader" in self.programs and not self.programs["leader"].is_service
 
     @property
     def has_script(self) -> bool:
@@ -208,8 +231,10 @@ class HookSettings(msgspec.Struct, frozen=True):
     def lasting(self) -> bool | None:
         """Whether the effects of the leader hook last until a cleanup has ended.
 
-        None for a hook without a mode: its effects last if it exits by itself.
+        None for a hook without a mode whose follower hook does not block: its effects last if it exits by itself.
         """
+        if self.needs_clean_stop:
+            return True
         user_events = {event for event, program in self.programs.items() if not program.is_bundled}
         leader = self.programs.get("leader")
         lacks_mode = leader is not None and "leader" in user_events and not leader.is_mode_given
@@ -228,12 +253,13 @@ class HookSettings(msgspec.Struct, frozen=True):
 
     @property
     def cleaner(self) -> str | None:
-        """The event of the cleanup hook that `handover_ms` allows time for; None unless one undoes a ``oneshot``.
+        """The event of the cleanup hook that `handover_ms` allows time for; None if it allows for none.
 
         `follower` and `stop` never both run, so this is the one with the longer timeout.
         """
         leader = self.programs.get("leader")
-        if leader is None or leader.mode is not Mode.ONESHOT:
+        is_oneshot = leader is not None and leader.mode is Mode.ONESHOT
+        if not (is_oneshot or self.needs_clean_stop or self.spares_daemon("stop")):
             return None
         cleaners = [event for event in CLEANERS if event in self.programs]
         return max(cleaners, key=lambda event: self.programs[event].timeout_ms or 0, default=None)
@@ -361,8 +387,12 @@ def run_order(
         "retries": settings.retries(event),
         "is_service": event == "leader" and program.is_service,
     }
-    if event in ("leader", *CLEANERS) and settings.has_power_off:
+    if settings.blocks("follower" if event == "leader" else event):
         order["needs_clean_stop"] = True
+    if settings.blocks(event):
+        order["exit_code_stands"] = True
+    if settings.spares_daemon(event):
+        order["spares_daemon"] = True
     if event == "power_off":  # Its exit is its result. A process that it has left, such as an SSH master, is ended.
         order["is_service"] = True
         order["daemon_within_ms"] = 0

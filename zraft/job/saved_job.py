@@ -42,7 +42,7 @@ def values_of(settings: Config, record: JobRecord) -> Values:
     values["grace_ms"] = settings.hooks.grace_ms
     if job.stop_grace_ms is not None:
         values["stop_grace_ms"] = job.stop_grace_ms
-    if job.power_off is not None or job.on_power_off_failure != "wait":
+    if job.power_off is not None or job.on_power_off_failure != "block":
         values["on_power_off_failure"] = job.on_power_off_failure
     if record.path is not None and any(each.inherit_env for each in job.scripts.values()):
         values["path"] = record.path

@@ -139,7 +139,7 @@ def build(
 
     # The replica.
     earlier_runs = previous_runs(config, node, event_file)
-    scheduler = new_scheduler(config, node, peers.clients, earlier_runs)
+    scheduler = new_scheduler(config, node, peers.clients, earlier_runs, recovered.hard_state.term)
     publish_late(earlier_runs.late, scheduler.settings, publisher)
     host_loss = host_losses.host_loss(scheduler.settings, election.timeout_upper_ms)
     health = Health(

@@ -26,9 +26,10 @@ from zraft.hooks.programs import HookSettings, hook_settings
 from zraft.hooks.running.guard_reports import Failed, GuardReport, Started
 from zraft.job.checking.job_shell import node_warnings
 from zraft.node import bootstrap
+from zraft.node.boot_record import rebooted_term
 from zraft.node.reporting import log_sinks
 from zraft.node.reporting.event_file import EventFile
-from zraft.raft.types import NodeId
+from zraft.raft.types import NodeId, Term
 from zraft.replica import log_text
 from zraft.replica.replica import Replica
 from zraft.system.links import left_releases
@@ -41,9 +42,9 @@ from zraft.wire.script_exit import ExitReason
 
 
 def new_scheduler(
-    config: Config, node_id: NodeId, endpoints: Mapping[NodeId, str], past: PreviousRuns
+    config: Config, node_id: NodeId, endpoints: Mapping[NodeId, str], past: PreviousRuns, term: Term = 0
 ) -> HookScheduler:
-    """Return the scheduler of the hooks, which continues after the runs of earlier processes.
+    """Return the scheduler of the hooks, which continues after the runs of earlier processes. `term` is the stored one.
 
     Those may have left pending cleanups: a `Debt` is a run of the leader hook that no follower or stop hook has undone
     yet. If the hooks have changed since, the node may be unable to stop that run's service. It then logs a warning.
@@ -74,7 +75,10 @@ def new_scheduler(
             )
         # If no link has been switched, the new cleanup hook is in the run's release, and must stay there from now on.
         debts.append(replace(debt, cleanup=next_debt.cleanup) if has_new_cleanup and not releases_left else debt)
-    scheduler = HookScheduler(replace(settings, interrupted=past.interrupted, debts=tuple(debts)))
+    rebooted = rebooted_term(config.data_directory(node_id), term, is_needed=settings.needs_clean_stop)
+    scheduler = HookScheduler(
+        replace(settings, interrupted=past.interrupted, debts=tuple(debts), rebooted_term=rebooted)
+    )
     if warning:
         scheduler.cleanups.lost_service = f"{warning}; stop it yourself. This warning ends when the node restarts"
         logger.warning("{}", scheduler.cleanups.lost_service)

@@ -130,11 +130,9 @@ class ClientRequests:
         self._report = self._report or Report(
             "", settings_of(msgspec.structs.replace(self._config, path=""), self._connections.me.id)
         )
-        advice = replica.placement.start_stop.advice
         run = self._scripts.scheduler.leader_hook.last
         report = msgspec.structs.replace(
             self._report,
-            advice=advice,
             script_pid=run.pid,
             script_lines=run.last_lines,
             release=self.release_link.name,

@@ -50,12 +50,14 @@ from zraft.replica.membership import forks
 from zraft.replica.parts import Turn
 from zraft.replica.quiet import QuietTurns
 from zraft.replica.requests.access import sees_private_status, sees_values
+from zraft.replica.requests.assumed_stops import assumed_stop
 from zraft.wire.comparison import Digests, Inquiry, Report
 from zraft.wire.event_types import EntryEvent, HeartbeatEvent, HookEvent, RoleEvent, TransferEvent
 from zraft.wire.generations import ORIGINAL, Generation, Presence
 from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.requests import (
     QUERY_WATCHES,
+    AssumeStopped,
     BackupRequest,
     Commands,
     From,
@@ -176,11 +178,13 @@ class Replica:
     ) -> None:
         """Handle a message from a peer or from its guard. `address` is where the peer says that it is."""
         self._quiet.received(message, is_watched=self.pending.watches.is_waiting)
-        if self.lease_holder.power_off.is_enabled:
+        if self.lease_holder.last_holder.follows(source):
             self.placement.heard_from(source, _term_reached(message))
             self._need_parts_if_stale()
         if isinstance(message, Notice):
-            if message.secret != NO_SECRET:  # Without a secret, a notice is only a guard's sign of life.
+            if message.secret == NO_SECRET:
+                self.placement.heard_guard(source, message)
+            else:
                 self.lease_holder.notices.take(source, message)
         elif isinstance(message, Presence):
             self.generations.receive(source, message, self._turn.now)
@@ -205,7 +209,7 @@ class Replica:
             return
         if isinstance(message, (PreVote, RequestVote)) and message.notice:
             self.lease_holder.notices.handle_attached(source, message.notice)
-        if self.lease_holder.power_off.is_enabled and isinstance(message, Heartbeat | HeartbeatResponse):
+        if isinstance(message, (Heartbeat, HeartbeatResponse)) and self.lease_holder.last_holder.follows(source):
             self._heard_condition(source, message)
         if isinstance(message, Heartbeat):
             self._note_heartbeat("received", source, message.round)
@@ -224,7 +228,7 @@ class Replica:
         self.raft.step(source, message, self._turn.now)
 
     def _heard_condition(self, source: NodeId, message: Heartbeat | HeartbeatResponse) -> None:
-        """Pass on what a peer reports of its job and its hooks, which the decision to power it off needs."""
+        """Pass on what a peer reports of its job and its hooks, which the wait for the last holder needs."""
         answers_outdated_term = isinstance(message, HeartbeatResponse) and not message.round
         if not answers_outdated_term:  # Such an answer has no report.
             self.placement.heard_condition(source, message.term, message.report or {})
@@ -260,6 +264,9 @@ class Replica:
                 self._refuse(client, request.id, why, leader=None)
             case Queries() if _reads_own_state(request) and (why := self._parts.commit_record.refusal()):
                 self._refuse(client, request.id, why, leader=self.raft.leader)
+            case AssumeStopped():
+                reply = assumed_stop(request, self.raft, self._machines, self.placement, self._environment)
+                self._environment.network.reply(client, reply)
             case VerifyRequest():
                 self._parts.verifier.request(client, request, self._turn.now)
             case Queries() if request.machine == QUERY_WATCHES:

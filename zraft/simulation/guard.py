@@ -123,7 +123,7 @@ class SimulatedGuard:
         if self._killed or self._orphaned:
             return STALE
         self._orphaned = True
-        self._queue.orphan()
+        self._queue.orphan(self._clock.now_ms())
         self._turn()
         return None
 

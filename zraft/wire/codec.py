@@ -82,6 +82,7 @@ REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
     55: requests.HooksRestart,
     56: requests.JobStopRequest,
     57: requests.JobStopQuery,
+    58: requests.AssumeStopped,
 }
 REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 

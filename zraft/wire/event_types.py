@@ -127,6 +127,10 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Whether the job was killed at the end of its stop grace."""
     cut_short: bool = False
     """Whether the job was finishing for a planned stop, and a fault left it only the short grace period."""
+    needed_sigkill: bool = False
+    """Whether zraft had to end a process of the run with SIGKILL."""
+    ended_leftovers: bool = False
+    """Whether the hook had exited with 0, and zraft ended the processes that it left at its timeout."""
     by_guard: bool = False
     """Whether the guard recorded this after its node had died."""
     life: str | None = None
@@ -165,6 +169,8 @@ class JobChange(StrEnum):
     STOPPED = auto()
     STARTED = auto()
     RESTARTED = auto()
+    ASSUMED_STOPPED = auto()
+    """The operator has said that the job is down on a node."""
 
 
 class JobEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -180,6 +186,8 @@ class JobEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """For a start, when the job was stopped, in milliseconds since 1970. Old data: None in event files of 0.17."""
     stop_reason: str | None = None
     """For a start, the `reason` of the stop that it ends."""
+    node: NodeId | None = None
+    """The node on which the job is assumed to be stopped."""
 
 
 class VoteEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

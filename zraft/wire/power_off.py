@@ -1,4 +1,4 @@
-"""What a leader with a power-off hook reports of the last holder of the script lease."""
+"""What a leader reports of the last holder of the script lease, while the job may still be up there."""
 
 from enum import StrEnum, auto
 
@@ -15,7 +15,7 @@ class HolderState(StrEnum):
     STOP_FAILED = auto()
     """Its host answers, and its follower hook has failed."""
     SILENT = auto()
-    """Its host is silent, but the power-off hook is not due yet."""
+    """Its host is silent, and no power-off hook is due yet."""
     POWERING_OFF = auto()
     """The power-off hook is running for the first time."""
     POWER_OFF_FAILED = auto()
@@ -36,9 +36,9 @@ class PowerOffView(msgspec.Struct, frozen=True):
     failure: str = ""
     """How its follower hook or the power-off hook has failed, such as ``exit code 1``."""
     due_in_ms: int | None = None
-    """With ``SILENT``: the time until the power-off hook runs; None if this leader is not about to start the job."""
+    """With ``SILENT``: the time until the power-off hook runs; None without one, or if no start is due."""
     starts_in_ms: int | None = None
-    """With ``POWER_OFF_FAILED``: the time until the job starts anyway; None if it does not."""
+    """With ``SILENT`` and ``POWER_OFF_FAILED``: the time until the job starts anyway; None if it does not."""
     ago_ms: int = 0
     """With ``POWERED_OFF`` and ``UNCONFIRMED``: how long ago that was."""
 

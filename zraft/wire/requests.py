@@ -263,6 +263,18 @@ class JobStopQuery(msgspec.Struct, frozen=True, array_like=True):
     id: int
 
 
+class AssumeStopped(msgspec.Struct, frozen=True, array_like=True):
+    """Says that the job is down on a node, so that no leader waits for it. The result is the term of its lease.
+
+    Without a term, only the leader takes it, and only for the node that it waits for. With that term, the request is
+    repeated: to a later leader, and to the node itself, which then drops its pending cleanups.
+    """
+
+    id: int
+    node: MemberName
+    term: Index = 0
+
+
 class HooksRestart(msgspec.Struct, frozen=True, array_like=True):
     """Asks a node to read each `env_file` again. With a term, the leader of that term also restarts the job.
 
@@ -770,6 +782,7 @@ Request = (
     | HooksPause
     | DrainRequest
     | JobStopRequest
+    | AssumeStopped
     | JobStopQuery
     | HooksRestart
     | CountersRequest

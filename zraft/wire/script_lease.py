@@ -74,6 +74,8 @@ class Notice(msgspec.Struct, frozen=True, array_like=True):
     secret: Secret
     order: Annotated[tuple[NodeId, ...], msgspec.Meta(max_length=64)] = ()
     """The nodes that should stand for election if the node has ended, in this order."""
+    failure: Annotated[str, msgspec.Meta(max_length=200)] = ""
+    """In a sign of life: why the job could not be stopped, if that has failed."""
 
 
 PeerMessage = Message | Notice | Inquiry | Report | AddressClaim | AddressAnswer | Presence
@@ -113,7 +115,7 @@ class LeaseView(msgspec.Struct, frozen=True):
     stop: StopView | None = None
     """None unless the job is stopped."""
     power_off: PowerOffView | None = None
-    """What a leader with a power-off hook knows of the last lease holder; None if there is nothing to say."""
+    """What a leader knows of the last lease holder, whose job may still be up; None if there is nothing to say."""
     free_in_ms: int | None = None
     """If the leader only waits for the job to stop on `node`: how long that takes at most."""
 

@@ -34,14 +34,7 @@ def hook_notes(settings: Config, *, is_job_new: bool = True, is_supervised: bool
     job = Job.of(settings.hooks)
     if job.leader is None or not bundled.is_own(job.leader):
         return []
-    mode = mode_of(job.leader)
-    has_follower = bundled.is_own(job.follower)
     notes = []
-    if mode is None and (has_follower or bundled.is_own(job.stop)):
-        notes.append(
-            "no mode is set, so a slow stop can overlap with the next start. If the leader hook exits after starting"
-            " the service, set --leader-mode (hooks.leader.mode) to oneshot. If it keeps running, set it to service."
-        )
     if is_job_new:
         notes += one_machine_notes(settings, is_supervised=is_supervised)
     if is_job_new and has_failover_note(settings):
@@ -61,7 +54,7 @@ def one_machine_notes(settings: Config, *, is_supervised: bool = False) -> list[
         return []
     notes = []
     is_pair = bundled.is_own(job.leader) and bundled.is_own(job.follower)
-    if is_pair and mode_of(job.leader) in (None, Mode.ONESHOT):
+    if is_pair and mode_of(job.leader) is not Mode.SERVICE:
         notes.append(
             f"{len(settings.nodes)} nodes run on this machine, and each runs the follower hook when it starts. So each"
             " needs its own service, for example named after $ZRAFT_NODE."
@@ -77,7 +70,9 @@ def one_machine_notes(settings: Config, *, is_supervised: bool = False) -> list[
 def has_failover_note(settings: Config) -> bool:
     """Return whether `hook_notes` can say how long a failover takes."""
     leader = Job.of(settings.hooks).leader
-    return leader is not None and mode_of(leader) is Mode.ONESHOT and bundled.is_own(leader)
+    if leader is None or not bundled.is_own(leader):
+        return False
+    return mode_of(leader) is Mode.ONESHOT or hook_settings(settings, "", {}).cleaner is not None
 
 
 def _failover_note(settings: Config) -> str:

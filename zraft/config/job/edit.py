@@ -15,8 +15,7 @@ from typing import Any, Final, Literal, NamedTuple, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from zraft.config.job.definition import Arguments, Check, Hook, Job, Mode, ShellLine, mode_of
-from zraft.errors import ConfigError
+from zraft.config.job.definition import Arguments, Check, Hook, Job, ShellLine, mode_of
 from zraft.floating_ip.command_line import ON_PATH, Call
 
 NONE: Final = "none"
@@ -176,11 +175,6 @@ class JobEdit(msgspec.Struct, frozen=True):
             return None
         mode = self.mode or self.implied_mode
         if rules is Rules.AFRESH and "leader" in self.new_scripts:
-            if old is not None and old.mode == Mode.ONESHOT and self.mode is None:
-                raise ConfigError(
-                    "the saved leader hook has the mode oneshot, which keeps two copies apart, and a new command"
-                    " would drop it; add --leader-mode oneshot to keep it, or --leader-mode service or any"
-                )
             new = _reset(_with_job_environment(new, old, job, None), _PROGRAM_SETTINGS)
             mode = mode or mode_of(new)
             if old is not None and mode != old.mode:
@@ -221,7 +215,7 @@ class JobEdit(msgspec.Struct, frozen=True):
     def _on_power_off_failure(self, job: Job) -> str:
         if self.on_power_off_failure is not None:
             return self.on_power_off_failure
-        return "wait" if self.power_off == NONE else job.on_power_off_failure
+        return "block" if self.power_off == NONE else job.on_power_off_failure
 
     def _stop_grace_ms(self, job: Job) -> int | None:
         if self.stop_grace_s is None:

@@ -43,7 +43,7 @@ def with_scripts(text: str, before: Job, after: Job, file: Path) -> str:
     name = "on_power_off_failure"
     policy = after.on_power_off_failure
     if policy != before.on_power_off_failure:
-        text = _without_key(text, name) if policy == "wait" else with_value(text, ("hooks", name), policy)
+        text = _without_key(text, name) if policy == "block" else with_value(text, ("hooks", name), policy)
     return text
 
 

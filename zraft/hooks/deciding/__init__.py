@@ -19,7 +19,7 @@ part              answers                                             with
 ================  ==================================================  ================================================
 
 `hook_events` turns a report of the guard into an event; `zraft.hooks.running.guard_reports` has those reports, and
-`zraft.wire.script_exit` says whether a run has failed. Three modules only watch: `start_stop` for a leader hook that
-lacks a mode, `last_cleanup` for a cleanup that failed or timed out, and `run_history` for the runs on all nodes.
-`previous_runs` reads what earlier processes of the node have left.
+`zraft.wire.script_exit` says whether a run has failed. Two modules only watch: `last_cleanup` for a cleanup that failed
+or timed out, and `run_history` for the runs on all nodes. `previous_runs` reads what earlier processes of the node have
+left.
 """

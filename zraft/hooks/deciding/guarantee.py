@@ -6,6 +6,14 @@ leadership moves within milliseconds, but a hook needs seconds to end.
 The *holder* is the node that has the lease. A *notice* is the message by which the holder's guard tells the other nodes
 that the lease has ended. It contains a secret that the guard reveals only then. A *pause* is ``zraft hooks pause``.
 
+One rule keeps two copies of the job apart:
+
+    The job is down on a host when its processes are gone and the user's follower hook, if there is one, has exited
+    with 0. The next leader waits for that. Time ends the wait only if that host is silent, and has reported no failure.
+
+Steps 1 to 9 are about the processes, and steps 10 to 13 about the follower hook. A follower hook with
+``on_failure: retry`` or ``ignore`` is outside the rule. At a shutdown, the hook `stop` counts as the follower hook.
+
 Why the lease is safe:
 
 1. The guard ends a leader hook ``yield_after_ms`` after the *sending* of the last heartbeat round that a quorum
@@ -45,8 +53,8 @@ Why the lease is safe:
      leader of a later term has a proof.
    * That proof is a notice, or the handover time. For an unbounded lease it is only a notice: the assumption of step 7
      does not count here. No pause begins during a stop, and no stop during a pause.
-   * Neither says that a follower hook has stopped a service. The guard also sends its notice after a failed
-     cleanup, and in mode ``service`` before the cleanup. So if the user has such a hook, the last holder must report
+   * Neither says that a follower hook has stopped a service: outside the rule, the guard sends its notice after a
+     failed cleanup, or before any. So if the user has such a hook, the last holder must report
      its success, in that later term. The holder reports the cleanup as owed from before each run starts, and starts no
      run once it knows a later term. So no outdated report claims a success.
    * The leader records the proof with the number of the stop, and the command reads it linearizably. So a deposed
@@ -58,22 +66,39 @@ Why the lease is safe:
      they move SIGKILL forward to ``grace_ms`` from then. No order can move SIGKILL back.
      In a pause there is no deadline, and step 7 applies as to any running job.
    * A start may end a stop of the job meanwhile. That stop has no proof, because the holder still leads its term.
-10. Steps 1 to 3 rely on a running guard, and say nothing of a service whose follower hook fails. With a power-off hook,
-    the leader acquires the lease only once the service of the last lease is known to be down. It appends nothing until
-    then, so step 5 holds: however many elections follow, there is one holder to deal with. One of these shows that its
-    service is down (`LastHolder`):
+10. The leader acquires the lease only once it no longer has to wait for the last one. It appends nothing until then, so
+    step 5 holds: however many elections follow, there is one holder to deal with. One of these shows that the job is
+    down there, and ends the wait at once (`LastHolder`):
 
-    * A notice. The guard of a node with this hook sends it only after a cleanup has succeeded.
-    * The holder's report, in a later term, that it has this hook and that its follower hook has succeeded. As in step
-      8, such a report is never outdated. A new process reports the cleanup as owed until its first one has succeeded.
-      The report has no secret, so **this assumes** that no other process has that node's name.
+    * A notice. Under the rule, the guard sends it only after a cleanup has succeeded.
+    * The holder's report, in a later term, that it follows the rule and that its follower hook has succeeded. As in
+      step 8, such a report is never outdated. A new process reports the cleanup as owed until its first one has
+      succeeded. The report has no secret, so **this assumes** that no other process has that node's name.
     * A proved stop of the job, which includes such a report (step 8).
-    * A success of the hook, in a run that began for that lease, if the holder has been silent since that run's start.
-      **This assumes** that the hook tells the truth. No node resumes a lease after a restart.
+    * The holder's report that its kernel has booted since that lease, once its follower hook has run, with any result.
+      **This assumes** that the service does not start by itself at a boot.
+    * A success of the power-off hook, in a run that began for that lease, if the holder has been silent since that
+      run's start. **This assumes** that the hook tells the truth. No node resumes a lease after a restart.
+    * The operator's word, ``zraft job start --assume-stopped``. It names the lease, so it counts for no later one.
+11. Without such evidence, the time of step 3 counts from the last moment at which the holder said that the job may be
+    up. Its node says so in each report, and its guard by *signs of life*. After a report of a failure, no time ends the
+    wait. That is a cleanup that has failed, or a process that the guard may not kill.
 
-    Step 3 applies instead to a holder that reports no such hook or that an operator has removed, and with
-    ``on_power_off_failure: wait`` while the hook fails or hangs. A run that was only interrupted is made again.
-    `zraft.replica.job.power_off` says when the hook may run.
+    ``handover_ms`` includes the cleanup's timeout and its grace period. So a silent host whose cleanup succeeds in time
+    is down when the wait ends. If it fails there, nothing can tell the leader; only a power-off hook covers that.
+
+    The wait is by time alone in three cases. A process that survives SIGKILL hangs in the kernel, and runs no more
+    code. An operator has removed the holder. Or all nodes that heard of the failure have restarted.
+12. A leader hook that has exited with 0 may have left a daemon, which the cleanup must find alive. So the guard *parks*
+    that run in place of ending it, and starts the cleanup. Step 1 then holds with the longer ``handover_ms``:
+
+    * The daemon gets its stop signal when the cleanup has ended, and at the latest after the cleanup's timeout and one
+      grace period. Its keeper knows that time too. SIGKILL follows after the second grace period.
+    * Until the parked run is over, the cleanup does not count as ended. So no notice is sent, no success is reported,
+      and no other hook starts.
+13. With a power-off hook, silence ends no wait either: the leader turns the holder's host off. Step 11 applies instead
+    to a holder that reports no such hook, and with ``on_power_off_failure: wait`` while the hook fails or hangs. A run
+    that was only interrupted is made again. `zraft.replica.job.power_off` says when the hook may run.
 
 This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
 `tests.explorer` checks the code against this proof, for every order of events within its bounds.
@@ -93,8 +118,8 @@ def free_from(held: HeldLease | None, since_ms: float, shown: bool, others: Coll
     """Return the time from which a leader may acquire the script lease, given the last lease in the log, `held`.
 
     `since_ms` is when that lease ended at the latest, by this leader's clock: when this leader won, or later, when it
-    noticed that the holder was removed. `shown` says that a notice proves that nothing is left of the lease's hook.
-    `drift` is `clock_drift_max`.
+    noticed that the holder was removed, or last heard that the job may be up. `shown` says that a notice proves that
+    nothing is left of the lease's hook. `drift` is `clock_drift_max`.
 
     `others` are the other members. An old lease of this node itself never causes an endless wait, because the node
     knows when its hook has ended, and requests no lease before.

@@ -36,6 +36,7 @@ def hook_event(run: OrderedRun, program: Program, report: RunReport, output: str
         case Ended():
             state = HookState.ENDED if report.reason == ExitReason.EXIT else HookState.KILLED
             event = replace(event, state=state.value, reason=report.reason, cut_short=report.cut_short)
+            event = replace(event, needed_sigkill=report.needed_sigkill, ended_leftovers=report.ended_leftovers)
         case Failed():
             event = replace(event, state=HookState.FAILED.value, exit_code=report.exit_code, reason=report.reason)
         case Skipped():

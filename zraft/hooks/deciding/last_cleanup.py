@@ -27,7 +27,7 @@ class LastCleanup:
     def __init__(self, settings: HookSettings, past: Iterable[HookEvent] = ()) -> None:
         self._cleaners = cleaners_of(settings)
         self._timeouts_ms = {event: settings.programs[event].timeout_ms or 0 for event in self._cleaners}
-        self._has_power_off = settings.has_power_off
+        self._blocks = settings.needs_clean_stop
         self.result: CleanupResult | None = None
         """How the newest cleanup that had a run to undo has ended."""
         self._uncleaned_term: Term = 0
@@ -52,7 +52,7 @@ class LastCleanup:
     def _cleanup_ended(self, event: HookEvent, end: ScriptExit) -> None:
         """Update `result` and the warning. A timeout of an earlier try stays in the result of its retries."""
         has_succeeded = end.result is Result.SUCCEEDED
-        is_timeout = end.reason == ExitReason.TIMEOUT
+        is_timeout = end.reason == ExitReason.TIMEOUT or event.ended_leftovers
         had_timed_out = not self._is_first_try and self.result is not None and self.result.has_timed_out
         if is_timeout:
             self._timed_out = event.event
@@ -83,7 +83,7 @@ class LastCleanup:
                 f" {START_IT_ELSEWHERE}. To see which program it was, run: zraft job logs"
             )
         advice = f"If the service needs more time to stop, raise {_SETTINGS[self._timed_out]}"
-        if not self._has_power_off:
+        if not self._blocks:
             return f"the {self._timed_out} hook timed out, so the job may have run on two nodes at once. {advice}"
         if self.result is not None and not self.result.has_succeeded:
             return f"the {self._timed_out} hook timed out, and has not succeeded since. {advice}"

@@ -44,9 +44,14 @@ class LeaderHook:
 
     @property
     def is_start_script(self) -> bool:
-        """Whether the hook only starts a service: it is a oneshot, or has exited with 0 and left nothing."""
+        """Whether the hook only starts a service: it is a oneshot, or has exited with 0 and left zraft nothing to stop.
+
+        A follower hook that blocks stops the daemon too.
+        """
         if self._settings.programs["leader"].mode is Mode.ONESHOT:
             return True
+        if self._settings.spares_daemon("follower"):
+            return self._life.state is State.SERVING and self.last.has_done_its_work
         had_lasting_daemon = self.has_lost_processes and self.leftovers.has_outlived_timeout
         has_left_processes = self.leftovers.has_processes or had_lasting_daemon
         return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes

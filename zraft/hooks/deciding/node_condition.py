@@ -63,6 +63,8 @@ class ConditionTracker:
     """The last result of the health check while this node had the job."""
     _failed_term: Term = 0
     """The term in which this node has given the job up by its own fault; 0 if it has not."""
+    assumed_term: Term = 0
+    """The newest term whose job the operator has declared stopped on this node."""
     _served_term: Term = 0
     """The newest term in which the job has served here, and then failed."""
 
@@ -129,6 +131,9 @@ class ConditionTracker:
             to_repair=self._cleanups.to_repair,
             lacks_cleanup=self._cleanups.lacks_hook if has_script else None,
             has_power_off=self._settings.has_power_off,
+            needs_clean_stop=self._settings.needs_clean_stop,
+            excused_term=self.excused_term,
+            has_stuck_run=self._runs.stuck in self._runs.active,
             has_unfinished_run=has_script and "leader" in unfinished and not is_holder,
         )
 
@@ -140,13 +145,19 @@ class ConditionTracker:
         return bool(self._cleanups.due) and self._role_hooks.retries["follower"].count > 1
 
     @property
+    def excused_term(self) -> Term:
+        """The newest term whose job is down here even if the follower hook fails. After a reboot, it runs once."""
+        has_awaited_hook = self._settings.needs_clean_stop and self._role_hooks.has_tried_cleanup
+        return max(self.assumed_term, self._settings.rebooted_term if has_awaited_hook else 0)
+
+    @property
     def is_clean(self) -> bool:
         """Whether the follower hook has succeeded since this process began, and since its last leader hook."""
         return self._cleanup() is Cleanup.DONE and not self._runs.is_cleaning
 
     def _cleanup(self) -> Cleanup:
         """Return whether the cleanup after this node's last job is pending, has failed, or is done."""
-        awaits_first_run = self._life.state is State.NEW and self._settings.has_power_off
+        awaits_first_run = self._life.state is State.NEW and self._settings.needs_clean_stop
         if self._life.is_holder or self._runs.has_any("leader") or awaits_first_run:
             return Cleanup.OWED
         if not self._cleanups.is_owed:  # After a power loss, the node may not know that a cleanup is pending.

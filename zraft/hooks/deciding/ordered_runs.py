@@ -42,6 +42,8 @@ class OrderedRuns:
         """The cleanup that the guard may start by itself after the newest `leader` run."""
         self.failed_cleanup: dict[int, OrderedRun] = {}
         """The newest failed `follower` run. The guard of a stopping node repeats it under the same number."""
+        self.stuck = 0
+        """The number of the newest run of which a process has survived SIGKILL."""
 
     def has_any(self, *events: str) -> bool:
         """Return whether the hook of one of these events runs here, or waits to run."""

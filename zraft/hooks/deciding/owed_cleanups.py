@@ -56,11 +56,15 @@ class Cleanups:
         """Return where a cleanup is owed for runs before the newest one, as `place_to_repair` names it."""
         return [place_to_repair(self._settings, each.links) for each in self.debts.owed[:-1]]
 
+    @property
+    def _lasts_after_exit(self) -> bool:
+        """Whether a leader hook that is no oneshot has started a service if it exits with 0."""
+        return self._settings.spares_daemon("follower") or not self._settings.programs["leader"].is_mode_given
+
     def follow(self, event: HookEvent, *, has_leader_hook_succeeded: bool) -> HookEvent:
         """Update the debts from a `hook` event; return the event with the debts that it must record."""
         self.debts.observe(event)
-        lacks_mode = event.event == "leader" and not self._settings.programs["leader"].is_mode_given
-        if lacks_mode and has_leader_hook_succeeded:
+        if event.event == "leader" and has_leader_hook_succeeded and self._lasts_after_exit:
             self.debts.script_exited()
         end = ScriptExit.of_event(event)
         if event.event in CLEANERS and end is not None and not end.has_code_0:

@@ -59,6 +59,8 @@ class _JournalLine(msgspec.Struct, frozen=True):
     at_ms: Any = UNSET
     printed_ms: Any = UNSET
     cut_short: Any = UNSET
+    needed_sigkill: Any = UNSET
+    ended_leftovers: Any = UNSET
     exit_code: Any = UNSET
     signal: Any = UNSET
     reason: Any = UNSET
@@ -76,7 +78,17 @@ class _JournalLine(msgspec.Struct, frozen=True):
 
 
 _EVENT_FIELDS = ("hook", "seq", "event", "term", "life", "at_ms", "printed_ms")
-_RESULT_FIELDS = ("cut_short", "exit_code", "signal", "reason", "duration_ms", "links", "target")
+_RESULT_FIELDS = (
+    "cut_short",
+    "needed_sigkill",
+    "ended_leftovers",
+    "exit_code",
+    "signal",
+    "reason",
+    "duration_ms",
+    "links",
+    "target",
+)
 
 
 class LateReport(NamedTuple):

@@ -44,6 +44,8 @@ class OnFailure(StrEnum):
 
     STEP_DOWN = "step_down"
     """Another node should lead."""
+    BLOCK = "block"
+    """Only for the follower hook, whose default it is: no node starts the job until a retry has succeeded."""
     RETRY = "retry"
     """The hook runs again on this node, after a delay."""
     IGNORE = "ignore"

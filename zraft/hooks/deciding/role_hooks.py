@@ -3,8 +3,8 @@
 A failed `follower` or `leader_changed` hook is repeated. `candidate` and `leader_changed` only notify, so they wait
 until no other hook runs.
 
-A failed follower hook also lowers the rank of the node (`zraft.wire.fitness`), and may delay the release of its lease
-(`zraft.hooks.guard.script_lease`).
+A failed follower hook also lowers the rank of the node (`zraft.wire.fitness`), and by default keeps the job from
+starting elsewhere (`guarantee`).
 """
 
 from math import inf
@@ -48,6 +48,8 @@ class RoleHooks:
         """How the newest `follower` hook failed, such as ``exit code 1``; empty if it did not."""
         self.cleanup_output = ""
         """The last line that this failed hook printed."""
+        self.has_tried_cleanup = False
+        """Whether a run of the `follower` hook has ended in this process, with any result."""
 
     def context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
         """Return the context for a run of a hook. `previous` is the last role; `role` is by default the lifecycle's."""
@@ -125,6 +127,7 @@ class RoleHooks:
             return False
         failure = ending(end) if end.result is Result.FAILED else ""
         if run.event == "follower":
+            self.has_tried_cleanup = True
             self.cleanup_failure = failure
             self.cleanup_output = output if failure else ""
             self._runs.failed_cleanup = {seq: run} if failure else {}

@@ -9,7 +9,7 @@ nor the follower hook.
 3. **The guard reports**, and `reported` passes that to the parts. If the leader hook has failed, `restart_policy` says
    what follows. By default the lifecycle asks for a transfer, which `Placement._leave_if_unable` carries out. If the
    follower hook has failed, a later `observe` repeats it, unless that failure is ignored.
-4. **An operator steps in**, with `restart`, `finish` or `stop`.
+4. **An operator steps in**, with `restart`, `finish`, `stop` or `assume_stopped`.
 
 A *cleanup* is the run of the follower hook, or of the stop hook, that undoes a run of the leader hook. It must run in
 the release in which that run has started, so its order carries `links`: where the symbolic links pointed then.
@@ -34,11 +34,14 @@ from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.deciding.stop_progress import StopProgress
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.programs import HookSettings
-from zraft.hooks.running.guard_reports import Ended, Failed, GuardReport, Output, RunReport, Skipped, Started
-from zraft.raft.types import NodeId, Role
+from zraft.hooks.running.guard_reports import Ended, Failed, GuardReport, Output, RunReport, Skipped, Started, Stuck
+from zraft.raft.types import NodeId, Role, Term
 from zraft.text import without_colours
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.script_lease import ScriptRun, StopCause
+
+ASSUMED = "assumed_stopped"
+"""The reason in the event of a cleanup that the operator has made unnecessary."""
 
 
 class HookScheduler:
@@ -211,6 +214,8 @@ class HookScheduler:
         has_lease = run.term == self.life.lease_term and report.seq == self.runs.leader_run
         # A job that is finishing for a planned stop still has the lease, but the node has given it up.
         is_current = has_lease and not self.life.is_finishing
+        if isinstance(report, Stuck):
+            self.runs.stuck = report.seq
         if isinstance(report, Output):
             report = replace(report, line=without_colours(report.line))
         if isinstance(report, Started) and run.event == "leader":
@@ -271,6 +276,23 @@ class HookScheduler:
         self.leader_hook.last.give_up()
         self.node_condition.tell_check(is_restarting=True)
         return [self._run("leader", "leader", now._replace(reason="restart"))]
+
+    def assume_stopped(self, term: Term) -> HookEvent | None:
+        """Take the operator's word that the job of `term` is down here, unless this node has had the job since.
+
+        Return the event which records that the pending cleanups are dropped; None if there were none.
+        """
+        if self.life.is_holder or self.life.term > term:
+            return None
+        self.node_condition.assumed_term = max(self.node_condition.assumed_term, term)
+        if not self.cleanups.debts.owed:
+            return None
+        seq = self.runs.next_seq
+        self.runs.next_seq += 1
+        state = HookState.SKIPPED.value
+        event = HookEvent(hook="", seq=seq, event="follower", term=term, state=state, reason=ASSUMED, owed=[])
+        self.cleanups.debts.observe(event)
+        return event
 
     def change_variables(self, use: Callable[[], None]) -> None:
         """Call `use`, which gives the hooks new variables, once no check or cleanup needs the old ones."""

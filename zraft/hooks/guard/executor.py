@@ -7,14 +7,32 @@ children, so it can end them, also if the guard is killed. One is started in adv
 import os
 import select
 from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property
 
 from zraft.hooks.guard.keeper_process import ActiveRun, KeeperProcess
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 from zraft.hooks.guard.reports import Reporter
-from zraft.hooks.guard.run_queue import Action, End, Finish, PutOff, Release, RunEnd, RunQueue, SetDeadline, Skip, Start
+from zraft.hooks.guard.run_queue import (
+    Action,
+    End,
+    EndParked,
+    Finish,
+    FinishParked,
+    Park,
+    PutOff,
+    Release,
+    RunEnd,
+    RunQueue,
+    SetDeadline,
+    Skip,
+    Start,
+    Survivors,
+    TellFailure,
+)
 from zraft.hooks.guard.script_lease import CLEANERS
-from zraft.system import family
+from zraft.system import family, procfs
 from zraft.system.clock import boot_ms
 from zraft.system.links import SNAPSHOT
 
@@ -30,6 +48,8 @@ LOCK_RETRY_MS = 20.0
 class Executor:
     """Starts and ends the hooks of `queue`. Takes `lock` before the first hook. `publish` gets each ended lease.
 
+    `tell_failure` gets the term and the cause if the job of a lease could not be stopped.
+
     In each turn, the guard calls `act`, `release`, `start_next` and `prepare_keeper`, in this order. Each tells the
     queue what has happened, and `carry_out` then performs what the queue asks for.
 
@@ -43,17 +63,24 @@ class Executor:
         lock: HookLock,
         reporter: Reporter,
         poll: select.poll,
+        *,
         publish: Callable[[LeaseClaim], None],
+        tell_failure: Callable[[int, str], None],
     ) -> None:
         self._queue = queue
         self._lock = lock
         self._reporter = reporter
         self._poll = poll
         self._publish = publish
+        self._tell_failure = tell_failure
         self._nice = os.getpriority(os.PRIO_PROCESS, 0)
         """Nice value of the hooks."""
         self.run: ActiveRun | None = None
         """The processes of the queue's active run."""
+        self._is_end_told = False
+        """Whether the queue knows that the active run is over. It may wait for the parked one before it acts."""
+        self._parked: ActiveRun | None = None
+        """The processes of the queue's parked run."""
         self._owed_links = ""
         """The snapshot of symbolic links from the last ``leader`` run, until a cleanup has succeeded."""
         self._unstarted: dict[str, object] = {}
@@ -67,28 +94,52 @@ class Executor:
         self._lock_missed = False
         """The node was told that another guard holds the lock."""
 
+    @property
+    def runs(self) -> list[ActiveRun]:
+        """The parked run and the active one, as far as they exist."""
+        return [each for each in (self._parked, self.run) if each is not None]
+
     def due_ms(self) -> float | None:
         """Return when the guard must take its next turn, if nothing else happens before."""
         moments = [
             self._queue.leases.due_ms(),
             self._retry_at or self._queue.due_ms(),  # Without the lock, a run that is due cannot start.
             self._next_keeper_at if self._wants_keeper else None,
-            None if self.run is None else self.run.due_ms(),
+            *(each.due_ms() for each in self.runs),
         ]
         return min((moment for moment in moments if moment is not None), default=None)
 
     def act(self, now_ms: float) -> None:
-        """Continue the active run, and tell the queue of its end."""
+        """Continue the runs, and tell the queue of their ends."""
         self._retry_at = None
         self._queue.tick(now_ms)
         self.carry_out()
-        if self.run is not None:
-            self.run.act(now_ms, self._spared())
+        for run in self.runs:
+            run.act(now_ms, self._spared_by(run))
         self._reap()
-        if self.run is not None and self.run.over(self._spared()):
-            family.forget_groups()
+        self.note_launch()
+        if self._parked is not None and self._parked.over(self._spared_by(self._parked)):
+            self._queue.parked_ended(self._parked.outcome(), boot_ms())
+            self.carry_out()
+        if self.run is not None and not self._is_end_told and self.run.over(self._spared_by(self.run)):
+            self._is_end_told = True
             self._queue.ended(self.run.outcome(), boot_ms())
             self.carry_out()
+        self._look_at_survivors()
+
+    def note_launch(self) -> None:
+        """Tell the queue if the active hook has exited with 0. Call this before an order that may end its run."""
+        if self.run is not None and self.run.has_launched:
+            self._queue.launched()
+
+    def _look_at_survivors(self) -> None:
+        """Tell the queue why processes are left after SIGKILL, if any are."""
+        killed = [each for each in self.runs if each.was_killed]
+        if killed and not all(map(family.may_signal, family.own_descendants())):
+            self._queue.survived(Survivors.FOREIGN)
+        elif any(each.is_stuck for each in self.runs):
+            self._queue.survived(Survivors.HUNG)
+        self.carry_out()
 
     def release(self, now_ms: float) -> None:
         """Publish the leases that have ended. Another guard of this node may still run the hook of an older one."""
@@ -120,11 +171,29 @@ class Executor:
                 self._reporter.put({"kind": "skipped", "seq": seq, "reason": reason})
             case Finish():
                 self._finish()
+            case Park(reason, late_ms, until_ms) if self.run is not None:
+                self.run.park(reason, late_ms, until_ms)
+                self._owed_links = self.run.links
+                self._parked = self.run
+                self.run = None
+            case EndParked(grace_ms) if self._parked is not None:
+                self._parked.end_parked(grace_ms)
+            case FinishParked() if self._parked is not None:
+                self._parked.finish()
+                self._parked = None
+                self._forget_groups()
+            case TellFailure(term, failure):
+                self._tell_failure(term, failure)
             case PutOff(why):
                 self.run = None
+                self._forget_groups()
                 self._reporter.put({"kind": "waiting", "what": f"another attempt to start the cleanup: {why}"})
             case Release(claim):
                 self._publish(claim)
+
+    def _forget_groups(self) -> None:
+        if not self.runs:
+            family.forget_groups()
 
     def _has_lock(self, now_ms: float) -> bool:
         """Take the lock if it is free. Otherwise report this once, and try again soon."""
@@ -154,6 +223,7 @@ class Executor:
             self._queue.ended(RunEnd(has_failed=True, lacked=reason), boot_ms())
             return
         order = self.with_links(order)
+        self._is_end_told = False
         self.run = ActiveRun(order=order, keeper=keeper, nice=self._nice, reporter=self._reporter, poll=self._poll)
 
     def with_links(self, order: RunOrder) -> RunOrder:
@@ -168,6 +238,7 @@ class Executor:
         """Report the end of the active run, and remember what its cleanup will need."""
         run = self.run
         self.run = None
+        self._forget_groups()
         if run is None:
             self._reporter.put(self._unstarted)
             return
@@ -213,9 +284,29 @@ class Executor:
             if pid is not None and self._next_keeper is not None and pid == self._next_keeper.pid:
                 self._next_keeper.close_pipes()
                 self._next_keeper = None
-            elif pid is not None and self.run is not None:
-                self.run.child_ended(pid, status)
+            elif pid is not None:
+                for run in self.runs:
+                    run.child_ended(pid, status)
 
-    def _spared(self) -> list[int]:
-        """Return the children of the guard that are no part of the active run, and so must not be killed with it."""
-        return [] if self._next_keeper is None else [self._next_keeper.pid]
+    def _spared_by(self, run: ActiveRun) -> "_Spared":
+        """Return the descendants of the guard that are no part of `run`, and so must not be killed with it."""
+        keepers = [each.keeper.pid for each in self.runs if each is not run and not each.is_keeper_gone]
+        return _Spared(keepers + ([] if self._next_keeper is None else [self._next_keeper.pid]))
+
+
+class _Spared:
+    """Some keepers with their descendants. Those are looked up only if the guard itself has to kill processes."""
+
+    def __init__(self, keepers: list[int]) -> None:
+        self._keepers = keepers
+
+    def __contains__(self, pid: object) -> bool:
+        return pid in self._keepers or pid in self._descendants
+
+    @cached_property
+    def _descendants(self) -> set[int]:
+        found: set[int] = set()
+        for keeper in self._keepers:
+            with suppress(OSError, MemoryError):  # To kill too much is safer than to kill nothing.
+                found.update(procfs.descendants(keeper))
+        return found

@@ -8,13 +8,14 @@ advance.
 - A newer order ends a running leader hook: SIGTERM, the grace period, SIGKILL. A cleanup hook (``follower`` or
   ``stop``) is never ended for a newer order; only its own timeout applies.
 - The next hook starts only when no process of the previous one is left. Of several waiting runs, only the newest is
-  carried out.
+  carried out. The exception is a cleanup that blocks: it runs first if the leader hook has exited with 0, and what that
+  hook has left is ended afterwards.
 - Before the first hook, the guard takes the lock of the node. Another guard holds it while any process of
   its hooks is left.
 - A script lease (`script_lease`) ends when its deadline passes, and its hook is ended. A renewal that is read after
   the deadline is too late.
 - When nothing is left of the hook of a lease, the guard sends the secret of the lease to the node and to its peers
-  (`notices`). With a power-off hook, they get signs of life until then, so that they leave this host on.
+  (`notices`). If the cleanup must succeed first, they get signs of life until then, and hear of its failure.
 - When the node exits or its pipe closes, the guard ends a leader hook and then runs the cleanup that is due. A
   cleanup hook that runs already may finish. No other waiting run is started. Then the guard writes down what the
   hooks have printed meanwhile (`held_lines`), and exits.
@@ -116,7 +117,12 @@ class Guard:
         self._poll = children.poll(orders, self._wakeup)
         self._queue = RunQueue()
         self._executor = Executor(
-            queue=self._queue, lock=lock, reporter=self._reporter, poll=self._poll, publish=self._publish
+            queue=self._queue,
+            lock=lock,
+            reporter=self._reporter,
+            poll=self._poll,
+            publish=self._publish,
+            tell_failure=self._tell_failure,
         )
         self._notices: Notices | None = None
         """Tells the peers when a script lease has ended; None until the node has named them."""
@@ -188,8 +194,8 @@ class Guard:
         self._timer.set(due_ms)
         if not self._orphaned:
             self._poll.modify(self._reports, select.POLLOUT if self._writer.backlog_bytes else 0)
-        if self._executor.run is not None:
-            self._executor.run.prepare_poll()
+        for run in self._executor.runs:
+            run.prepare_poll()
         found = self._ready()
         now_ms = boot_ms()
         if due_ms is not None:
@@ -216,8 +222,9 @@ class Guard:
         if descriptor == self._wakeup:
             os.read(self._wakeup, READ_BYTES)
         elif descriptor not in (self._orders, self._reports):
-            if self._executor.run is not None:
-                self._executor.run.ready(descriptor)
+            for run in self._executor.runs:
+                run.ready(descriptor)
+            self._executor.note_launch()
         elif self._orphaned:
             return  # Without the node, its last orders are not carried out.
         elif descriptor == self._orders:
@@ -353,6 +360,10 @@ class Guard:
         self._reporter.show(claim["term"], claim["released"])
         self._announce(claim["term"], claim["died"] if self._node_ended else claim["released"], boot_ms())
 
+    def _tell_failure(self, term: int, failure: str) -> None:
+        if self._notices is not None:
+            self._notices.announce_failure(term, failure, boot_ms())
+
     def _announce(self, term: int, secret: str, now_ms: float) -> None:
         if self._notices is not None:
             self._notices.announce(term, secret, now_ms)
@@ -374,7 +385,7 @@ class Guard:
         self._poll.unregister(self._orders)
         self._poll.unregister(self._reports)
         self._reporter.continue_alone()
-        self._queue.orphan()
+        self._queue.orphan(boot_ms())
         self._executor.carry_out()
 
 

@@ -11,11 +11,12 @@ import os
 import select
 import signal
 from collections import deque
+from collections.abc import Container
 from typing import Any
 
 from zraft.hooks.guard.output import LAST_LINES, STREAMS
 from zraft.hooks.guard.protocol import FINISH, KEEPER_REPORTS, KEEPER_WAIT_MS, SCRIPT_OPTIONS, Decoder, RunOrder, Writer
-from zraft.hooks.guard.reports import Reporter
+from zraft.hooks.guard.reports import CHECK, Reporter
 from zraft.hooks.guard.run_queue import RunEnd
 from zraft.hooks.guard.spawn import spawn_keeper
 from zraft.system import family
@@ -72,18 +73,22 @@ class ActiveRun:
     def __init__(
         self, order: RunOrder, keeper: KeeperProcess, nice: int, reporter: Reporter, poll: select.poll
     ) -> None:
-        self.seq: int = order["seq"]
-        self.event: str = order["event"]
+        self.seq, self.event = order["seq"], order["event"]
         self.started = False
         """The hook has been started."""
         self.links = ""
         """Where symbolic links such as ``current`` pointed at the hook's start. Its cleanup must follow them."""
-        self.keeper_pid = keeper.pid
         self.has_escaped = False
         """Whether the hook may have left a process that cannot be killed. Then nothing proves its lease's end."""
         self.has_exited = False
         """The hook has exited by itself, even if processes of it were left."""
-        self._keeper = keeper
+        self.was_killed = False
+        """Whether SIGKILL was sent, because a process has outlasted its grace period."""
+        self.is_stuck = False
+        """Whether a process has survived SIGKILL for a while."""
+        self._parked_for: str | None = None
+        """Why the run was parked. It is reported as ended for that reason, also if its cleanup ends the daemon."""
+        self.keeper = keeper
         self._reporter = reporter
         self._poll = poll
         self._decoder = Decoder(KEEPER_REPORTS)
@@ -117,7 +122,7 @@ class ActiveRun:
         """The keeper has not closed its pipe for reports."""
         self._awaits_space = False
         """An order waits for space in the pipe to the keeper."""
-        self._keeper_gone = False
+        self.is_keeper_gone = False
         self._kill_due_at: float | None = None
         """When the keeper must have reported SIGKILL."""
         self._rounds = KillRounds()
@@ -127,26 +132,33 @@ class ActiveRun:
             {"kind": "run", **{name: value for name, value in order.items() if name in _FIELDS}, "nice": nice}
         )
 
+    @property
+    def has_launched(self) -> bool:
+        """Whether the hook has exited with 0 by itself, and its other processes are not being ended."""
+        return self.has_exited and self._exit_status["exit_code"] == 0 and self._end_reason is None
+
     def due_ms(self) -> float | None:
         """Return when to call `act` next, if nothing else happens before."""
         return self._kill_due_at if self._rounds.due_ms is None else self._rounds.due_ms
 
     def prepare_poll(self) -> None:
         """Register the pipe to the keeper for writing while an order waits for space in it."""
-        if self._keeper_gone:
+        if self.is_keeper_gone:
             return
         waits = self._writer.backlog_bytes > 0
         if waits and not self._awaits_space:
-            self._poll.register(self._keeper.orders, select.POLLOUT)
+            self._poll.register(self.keeper.orders, select.POLLOUT)
         elif self._awaits_space and not waits:
-            self._poll.unregister(self._keeper.orders)
+            self._poll.unregister(self.keeper.orders)
         self._awaits_space = waits
 
     def ready(self, descriptor: int) -> None:
         """Read reports or write orders, depending on the descriptor."""
-        if descriptor == self._keeper.reports:
+        if self.is_keeper_gone:
+            return  # Its descriptors are closed, and another run may have their numbers.
+        if descriptor == self.keeper.reports:
             self._read()
-        elif descriptor == self._keeper.orders:
+        elif descriptor == self.keeper.orders:
             self._writer.flush()
 
     def set_deadline(self, deadline_ms: int | None) -> None:
@@ -157,7 +169,7 @@ class ActiveRun:
         sent.
         """
         known_ms = self._keeper_deadline_ms
-        if self._keeper_gone or deadline_ms == known_ms:
+        if self.is_keeper_gone or deadline_ms == known_ms:
             return
         needs_order = (
             deadline_ms is None or known_ms is None or not known_ms <= deadline_ms <= known_ms + KEEPER_WAIT_MS
@@ -165,6 +177,17 @@ class ActiveRun:
         if needs_order:
             self._keeper_deadline_ms = deadline_ms
             self._writer.put({"kind": "until", "deadline_ms": deadline_ms})
+
+    def park(self, reason: str, late_ms: int, until_ms: int) -> None:
+        """Leave the processes alone until `end_parked`. The keeper ends them at `until_ms` if the guard is frozen."""
+        self._parked_for = reason
+        self._late_ms = late_ms
+        self.set_deadline(until_ms)
+
+    def end_parked(self, grace_ms: int) -> None:
+        """End a parked run, for the reason for which it was parked."""
+        assert self._parked_for is not None, "the run is not parked"
+        self.end(self._parked_for, grace_ms, self._late_ms)
 
     def end(self, reason: str, grace_ms: int, late_ms: int) -> None:
         """End the hook: SIGTERM, the grace period, SIGKILL. `late_ms` says how long ago its deadline has passed.
@@ -175,23 +198,25 @@ class ActiveRun:
             self._end_reason = reason
             self._late_ms = late_ms
             self._was_finishing |= reason == FINISH
-        if self._keeper_gone:
+        if self.is_keeper_gone:
             return
         self._writer.put({"kind": "end", "reason": reason, "grace_ms": grace_ms})
         kill_due_at = boot_ms() + grace_ms + KEEPER_MARGIN_MS
         self._kill_due_at = kill_due_at if self._kill_due_at is None else min(self._kill_due_at, kill_due_at)
 
-    def act(self, now_ms: float, spared: list[int]) -> None:
+    def act(self, now_ms: float, spared: Container[int]) -> None:
         """Kill a keeper that does not kill in time, and everything that it leaves, except the processes `spared`."""
         if self._kill_due_at is not None and now_ms >= self._kill_due_at:
             self._kill_due_at = None
+            self.was_killed = True
             self._rounds.begin(now_ms)
         if stuck := self._rounds.act(now_ms, spared):
+            self.is_stuck = True
             self._reporter.put({"kind": "stuck", "seq": self.seq, "pids": stuck})
 
     def child_ended(self, pid: int, status: int) -> None:
         """Handle the exit of a child of the guard: the keeper, or a hook whose keeper has died."""
-        if pid == self.keeper_pid:
+        if pid == self.keeper.pid:
             self._lose_keeper()
         elif pid == self._pid:
             killed = os.WIFSIGNALED(status)
@@ -201,14 +226,14 @@ class ActiveRun:
                 "duration_ms": int(boot_ms() - self._began_ms),
             }
 
-    def over(self, spared: list[int]) -> bool:
+    def over(self, spared: Container[int]) -> bool:
         """Return whether no process of the run is left.
 
         Without a report of the keeper, the guard must have no descendants except `spared`.
         """
-        if not self._keeper_gone:
+        if not self.is_keeper_gone:
             return False
-        return self._final_report is not None or not set(family.own_descendants()) - {*spared}
+        return self._final_report is not None or all(pid in spared for pid in family.own_descendants())
 
     def outcome(self) -> RunEnd:
         """Return how the run has ended, once it is `over`."""
@@ -245,6 +270,10 @@ class ActiveRun:
         if self._final_report is None:
             reason = "keeper_died" if self._end_reason in (None, FINISH) else self._end_reason
             self._final_report = {"kind": "ended", "seq": self.seq, **self._exit_status, "reason": reason, "late_ms": 0}
+        if self._parked_for is not None:
+            self._final_report["reason"] = self._parked_for
+        if self.was_killed and self._final_report["kind"] == "ended" and self.event != CHECK:
+            self._final_report["needed_sigkill"] = True
         if self._final_report["kind"] == "ended" and self._final_report["reason"] == "deadline":
             # The delay of whichever process ended the hook.
             self._final_report["late_ms"] = self._final_report["late_ms"] or self._late_ms
@@ -259,7 +288,7 @@ class ActiveRun:
     def _read(self) -> bool:
         """Read and handle some reports of the keeper; return whether there may be more."""
         try:
-            data = os.read(self._keeper.reports, READ_BYTES)
+            data = os.read(self.keeper.reports, READ_BYTES)
         except BlockingIOError:
             return False
         if not data:
@@ -276,8 +305,10 @@ class ActiveRun:
         kind = report["kind"]
         # The hook has exited by itself if "exited" comes before any order to end it, or if the final reason is "exit".
         self.has_exited |= self._end_reason is None if kind == "exited" else report.get("reason") == "exit"
+        self.is_stuck |= kind == "stuck"
         if kind == "killing":
             self._kill_due_at = None
+            self.was_killed = True
         elif kind == "escaped":
             self.has_escaped = True
         elif kind in ("ended", "failed"):
@@ -314,19 +345,19 @@ class ActiveRun:
 
         Kill what it has left, unless it reported that nothing is left.
         """
-        self._keeper_gone = True
+        self.is_keeper_gone = True
         self._kill_due_at = None
         while self._listening and self._read():
             continue
         self._close_reports()
         if self._awaits_space:
-            self._poll.unregister(self._keeper.orders)
+            self._poll.unregister(self.keeper.orders)
             self._awaits_space = False
-        self._keeper.close_pipes()
+        self.keeper.close_pipes()
         if self._final_report is None:
             self._rounds.begin(boot_ms())
 
     def _close_reports(self) -> None:
         if self._listening:
-            self._poll.unregister(self._keeper.reports)
+            self._poll.unregister(self.keeper.reports)
             self._listening = False

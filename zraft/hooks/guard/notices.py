@@ -4,8 +4,8 @@ The connections are made in advance, so that a notice leaves at once. Nothing is
 reached. Each notice is sent several times, since it may be lost, and receiving it twice does no harm.
 
 A *notice* has the secret which proves that a script lease has ended, so that the next leader need not wait for it to
-expire. A *sign of life* is a notice without a secret. It says that this host is still stopping its service, and must
-not be powered off.
+expire. A *sign of life* is a notice without a secret. It says that this host is still stopping its service, or has
+failed to. The next leader then keeps waiting, and does not power the host off.
 """
 
 from collections.abc import Iterable, Sequence
@@ -104,6 +104,11 @@ class Notices:
             notice = Notice(term, bytes.fromhex(secret), self._order)
             self._announcements.append(_Announcement(notice, self._peers, now_ms))
             self.act(now_ms)
+
+    def announce_failure(self, term: int, failure: str, now_ms: float) -> None:
+        """Tell all peers that the job of `term` could not be stopped, now and several times later."""
+        self._announcements.append(_Announcement(Notice(term, NO_SECRET, (), failure), self._peers, now_ms))
+        self.act(now_ms)
 
     def give_sign_of_life(self, term: int, now_ms: float) -> None:
         """Tell the peers that this host is still stopping the service of `term`, unless they have just been told."""

@@ -9,7 +9,7 @@ Orders, from the node to the guard. Times are in milliseconds of `zraft.system.c
 =======  =====================================================================================================
 run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, office, follows, afterwards, retries,
          is_service, daemon_within_ms, signals_group, signals_main, stop_signal, ends_at_failure, watches_daemon,
-         names_programs, needs_clean_stop:
+         names_programs, needs_clean_stop, spares_daemon, exit_code_stands:
          run `argv` once no earlier hook is left. These may be null: `user` (the user
          of the node), `timeout_ms`, and `follows`, the ``leader`` run that this run cleans up after. The following
          belong to ``leader`` runs, and are null for all others. `deadline_ms`: when the script lease ends. `office`:
@@ -23,8 +23,10 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
          exited; `stop_signal`, the number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with
          an error soon ends the other processes; and `watches_daemon` and `names_programs`, which ask for the fields
          `daemon_crash` and `programs` in reports. With `needs_clean_stop`, the lease of a ``leader`` run is released
-         only after a cleanup has succeeded, and the peers get signs of life meanwhile. They also get them
-         while a cleanup with that field runs after the node has stopped
+         only after a cleanup has succeeded, and the peers get signs of life meanwhile. A cleanup with that
+         field must succeed before the lease that it closes is released. A cleanup with `spares_daemon` runs before the
+         processes of a leader hook that has exited with 0 get their signal. With `exit_code_stands`, a hook that has
+         exited with 0 has succeeded, even if processes of it run into the timeout
 renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to the deadline, or remove the deadline
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
 end      no fields: end the leader hook and its lease, and drop a waiting ``leader`` run
@@ -60,7 +62,8 @@ ended     seq, exit_code, signal, duration_ms, reason, late_ms, cut_short, daemo
           hook is left. Exit code or signal is null, or both if unknown. `reason` is exit, or why the hook was
           killed: end, replaced, timeout, deadline, stop, node_died, keeper_died, finish, fault. `late_ms`: how long
           after its deadline it was ended. `cut_short` is present only if another reason has replaced finish, and
-          `daemon_crash` only if the hook's daemon has crashed: it is the exit code, or the negative signal
+          `daemon_crash` only if the hook's daemon has crashed: it is the exit code, or the negative signal. Two more
+          are present only if true: `needed_sigkill`, and `ended_leftovers` for such a timeout with `exit_code_stands`
 skipped   seq, reason, at_ms: the run was never started: newer, end, deadline, stop, or done (by the guard itself)
 failed    seq, exit_code, reason, at_ms: the hook could not be started. Exit code 127: not found; 126: not
           executable; null: neither
@@ -126,6 +129,8 @@ class RunOrder(TypedDict):
     watches_daemon: NotRequired[bool]
     names_programs: NotRequired[bool]
     needs_clean_stop: NotRequired[bool]
+    spares_daemon: NotRequired[bool]
+    exit_code_stands: NotRequired[bool]
 
 
 class EndOrder(TypedDict):
@@ -164,9 +169,11 @@ SCRIPT_OPTIONS = (
     "ends_at_failure",
     "watches_daemon",
     "names_programs",
+    "exit_code_stands",
 )
 """The optional fields of a run that the guard passes on to the keeper."""
-_OPTIONAL = {"retries", "needs_clean_stop", "links", "cut_short", "daemon_crash", *SCRIPT_OPTIONS}
+_OPTIONAL_IN_REPORTS = ("links", "cut_short", "daemon_crash", "needed_sigkill", "ended_leftovers")
+_OPTIONAL = {"retries", "needs_clean_stop", "spares_daemon", *SCRIPT_OPTIONS, *_OPTIONAL_IN_REPORTS}
 """Fields that may be left out."""
 HOLDER_CHANNEL = "_ZRAFT_REPORTS"
 """If a run has this variable, the keeper sets it to the descriptor of a pipe for `HOLDER_REPORTS`."""
@@ -317,6 +324,8 @@ _RUN_REPORTS: Kinds = {
         "reason": _is_text,
         "late_ms": _is_integer,
         "cut_short": _is_flag,
+        "needed_sigkill": _is_flag,
+        "ended_leftovers": _is_flag,
         "daemon_crash": _is_exit_status,
     },
     "failed": {"seq": _is_integer, "exit_code": _is_integer_or_null, "reason": _is_line},
@@ -343,6 +352,8 @@ ORDERS: Kinds = {
         "afterwards": _is_afterwards_or_null,
         "retries": _is_flag,
         "needs_clean_stop": _is_flag,
+        "spares_daemon": _is_flag,
+        "exit_code_stands": _is_flag,
         "is_service": _is_flag,
         "daemon_within_ms": _is_integer,
         "signals_group": _is_flag,

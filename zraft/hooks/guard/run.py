@@ -64,13 +64,12 @@ class Run:
         self._late_ms = 0
         """How long after the deadline the keeper has ended the hook by itself."""
         self._grace_ms: int = order["grace_ms"]
-        self._is_service: bool = order.get("is_service", False)
-        self._daemon_within_ms: float = order.get("daemon_within_ms", inf)
+        self._order = order
         self._is_leader_hook: bool = order["env"].get("ZRAFT_EVENT") == "leader"
-        self._ends_at_failure: bool = order.get("ends_at_failure", False)
         self._lingers_until: float | None = None
         """When the processes that a failed hook has left get the stop signal; None unless they are waiting for it."""
-        self._names_programs: bool = order.get("names_programs", False)
+        self._has_ended_leftovers = False
+        """Whether the timeout has hit only processes that the hook had left, after an exit with 0 that stands."""
         self._writer = writer
         self._poll = poll
 
@@ -179,7 +178,9 @@ class Run:
     def act(self, now_ms: float) -> None:
         """Enforce timeout and deadline, repeat SIGKILL, report leftover processes, and resume reading output."""
         if self.reason is None and self._timeout_at is not None and now_ms >= self._timeout_at:
-            self.end("timeout", self._grace_ms)
+            has_succeeded = self._tree.exit is not None and self._tree.exit.code == 0
+            self._has_ended_leftovers = has_succeeded and self._order.get("exit_code_stands", False)
+            self.end("exit" if self._has_ended_leftovers else "timeout", self._grace_ms)
         deadline_ms = self._watched_deadline_ms
         if deadline_ms is not None and now_ms >= deadline_ms + KEEPER_WAIT_MS:
             self._late_ms = int(now_ms - deadline_ms)
@@ -217,11 +218,12 @@ class Run:
         self._left_at = boot_ms() + LEFT_AFTER_MS
         if self._is_leader_hook and ended.code == 0:
             self._timeout_at = None
-        if self._is_service and not ended.allows_daemon(self._daemon_within_ms) and self.reason is None:
+        allows_daemon = ended.allows_daemon(self._order.get("daemon_within_ms", inf))
+        if self._order.get("is_service", False) and not allows_daemon and self.reason is None:
             if ended.code == 0 and not self._tree.is_gone:  # The node must know of them, however fast they end.
                 self._report_leftovers()
             self.end("exit", self._grace_ms)
-        if self._ends_at_failure and ended.code != 0 and self.reason is None:
+        if self._order.get("ends_at_failure", False) and ended.code != 0 and self.reason is None:
             self.reason = "exit"  # So that neither the timeout nor an order changes the result.
             self._lingers_until = boot_ms() + LINGER_MS
             self._tree.kill_at(self._lingers_until + self._grace_ms)
@@ -237,7 +239,7 @@ class Run:
         """
         self._left_at = None
         names = {}
-        if self._names_programs and self.reason is None:
+        if self._order.get("names_programs", False) and self.reason is None:
             self._left_at = boot_ms() + PROGRAMS_EVERY_MS
             programs = self._tree.programs()
             if programs == self._programs:
@@ -273,6 +275,8 @@ class Run:
             if reason != "exit" and result["signal"] == self._tree.stop_signal and self._has_killed_leftovers:
                 # A shell dies of SIGTERM at once. Its status would hide that the cleanup of its job was cut short.
                 result["signal"] = signal.SIGKILL.value
+            if self._has_ended_leftovers:
+                result["ended_leftovers"] = True
             if (crash := self._tree.daemon_crash) is not None:
                 self._pass_on([("guard", Line(f"(the hook's daemon has crashed: {describe_crash(crash)})", 0))])
                 result["daemon_crash"] = crash

@@ -3,11 +3,14 @@
 Orders of the node, ends of runs and time go in; actions come out. `executor` carries the actions out with processes,
 and the simulator in virtual time. After each event, the caller carries out `RunQueue.take_actions`.
 
-One hook runs at a time, and one run waits at most. `script_lease` tracks the leases, and the cleanup after them.
+One hook runs at a time, and one run waits at most. Only the daemon that a leader hook has left may outlast the start of
+the next hook, its cleanup: the leader hook's run is then *parked* (step 12 in `zraft.hooks.deciding.guarantee`).
+`script_lease` tracks the leases, and the cleanup after them.
 
 A *cleanup hook* is the follower hook or the stop hook. A *notification* is a run of `candidate` or `leader_changed`.
 """
 
+from enum import Enum, auto
 from typing import NamedTuple
 
 from zraft.hooks.guard.protocol import FINISH, LeaseClaim, RunOrder
@@ -42,6 +45,26 @@ class RunEnd(NamedTuple):
     """Its keeper has died, or a foreign SIGKILL has hit the hook."""
     has_escaped: bool = False
     """The hook may have left a process that cannot be killed."""
+
+    @property
+    def failure(self) -> str:
+        """How a cleanup has failed, in the words of a node's report; empty if it has succeeded."""
+        if self.exit_code is not None and (self.is_done or self.has_failed):
+            return f"exit code {self.exit_code}" if self.exit_code else ""
+        return "it was killed, or has timed out"
+
+
+class Survivors(Enum):
+    """Why processes of a hook are left after SIGKILL."""
+
+    HUNG = auto()
+    """They hang in the kernel, and run no more code."""
+    FOREIGN = auto()
+    """They belong to another user, so they keep running."""
+
+
+CANNOT_KILL = "a process of the job belongs to another user, and cannot be killed"
+"""The failure that the peers are told for `Survivors.FOREIGN`."""
 
 
 class Start(NamedTuple):
@@ -91,7 +114,34 @@ class Release(NamedTuple):
     claim: LeaseClaim
 
 
-Action = Start | End | SetDeadline | Skip | Finish | PutOff | Release
+class Park(NamedTuple):
+    """Leave the processes of the active run alone, and call `RunQueue.parked_ended` when nothing of it is left."""
+
+    reason: str
+    """Why the run ends, also if its cleanup ends the processes."""
+    late_ms: int
+    until_ms: int
+    """When its keeper must end it at the latest."""
+
+
+class EndParked(NamedTuple):
+    """Send the parked run its stop signal, and SIGKILL after the grace period."""
+
+    grace_ms: int
+
+
+class FinishParked(NamedTuple):
+    """Report the end of the run that was parked."""
+
+
+class TellFailure(NamedTuple):
+    """Tell the peers that the job of `term` could not be stopped here, so that no time ends their wait."""
+
+    term: int
+    failure: str
+
+
+Action = Start | End | SetDeadline | Skip | Finish | PutOff | Release | Park | EndParked | FinishParked | TellFailure
 
 
 class RunQueue:
@@ -116,6 +166,15 @@ class RunQueue:
         """No further order is accepted. The guard exits once nothing runs or waits."""
         self.active: RunOrder | None = None
         """The run whose hook runs, or has left processes."""
+        self._has_launched = False
+        """Whether the active run is a leader hook that has exited with 0, and is not being ended."""
+        self.parked: RunOrder | None = None
+        """The run of the leader hook whose processes wait for the end of their cleanup."""
+        self._parked_until: float | None = None
+        """When the parked run gets its stop signal at the latest; None once it has got it."""
+        self._cleanup_end: RunEnd | None = None
+        """How the active cleanup has ended. That counts only once the parked run is over too."""
+        self._survivors: Survivors | None = None
         self.waiting: RunOrder | None = None
         """The newest `run` order that is not started yet."""
         self._notification_until: float | None = None
@@ -137,9 +196,9 @@ class RunQueue:
     @property
     def idle(self) -> bool:
         """Whether no run is active, waiting or due."""
-        return not (
-            self.active or self.waiting or self._unstarted_cleanup or self.leases.cleanup_is_due or self._own_retry
-        )
+        has_processes = self.active or self.parked
+        is_cleanup_due = self._unstarted_cleanup or self.leases.cleanup_is_due or self._own_retry
+        return not (has_processes or self.waiting or is_cleanup_due)
 
     @property
     def stopping_term(self) -> int | None:
@@ -147,9 +206,12 @@ class RunQueue:
 
         It is 0 for the last cleanup of a node without a lease, since an earlier process may have started the service.
         A guard that has nothing left to try gives none, so that the host of a node that hangs is powered off.
+        Nor does one whose processes hang in the kernel, so that a dead disk blocks no failover.
         """
-        if self.idle:
+        if self.idle or self._survivors is Survivors.HUNG:
             return None
+        if self._survivors is Survivors.FOREIGN and self.leases.closed_term:
+            return self.leases.closed_term
         needs_clean_stop = self.active is not None and self.active.get("needs_clean_stop", False)
         is_last_cleanup = self.closed and self._active_event in CLEANERS and needs_clean_stop
         return self.leases.stopping_term or (0 if is_last_cleanup else None)
@@ -172,6 +234,7 @@ class RunQueue:
             None if self._own_retry is None else self._own_retry.retry_at,
             None if self._unstarted_cleanup is None or self.active is not None else self._cleanup_retry_at,
             self._notification_until,
+            self._parked_until,
         ]
         return min((moment for moment in moments if moment is not None), default=None)
 
@@ -186,6 +249,8 @@ class RunQueue:
             self._skip(order, "deadline")
             return
         is_role_event = order["event"] in _ROLE_EVENTS
+        if order["event"] in CLEANERS and order.get("needs_clean_stop"):
+            self.leases.await_success()
         if is_role_event:
             self.leases.close()
         if order["event"] == "leader":
@@ -201,7 +266,7 @@ class RunQueue:
         # One cleanup is enough, so a new one replaces one that has not started.
         self._unstarted_cleanup = None if order["event"] in CLEANERS else self._unstarted_cleanup
         if is_role_event and self._active_event == "leader":
-            self._end("replaced")
+            self._park_or_end(order, "replaced", now_ms)
         elif is_role_event and self.active is not None and self._notification_until is None:
             # The handover time does not allow for notification hooks before a cleanup.
             self._notification_until = now_ms + (NOTIFICATION_MS if order["follows"] is None else 0)
@@ -221,6 +286,7 @@ class RunQueue:
         if grace_ms is None:
             self._end("fault")
         else:
+            self._has_launched = False
             self._actions.append(End(FINISH, grace_ms, 0))
 
     def end_leader(self, reason: str) -> None:
@@ -245,11 +311,12 @@ class RunQueue:
             self._unstarted_cleanup = None
             self.waiting = None
             self._end("stop")
+            self._end_parked()
         self.closed = True
 
     # The end of the node, or of a guard
 
-    def orphan(self) -> None:
+    def orphan(self, now_ms: float) -> None:
         """Continue without the node: drop the waiting run, and let the cleanup that is due start.
 
         The active hook is ended, unless it cleans up.
@@ -257,7 +324,8 @@ class RunQueue:
         self.closed = True
         self.waiting = None
         self.leases.orphan()
-        self._end_unless_cleanup("node_died", ORPHAN_GRACE_MS_MAX)
+        if self._active_event not in CLEANERS:
+            self._park_or_end(self.leases.due_cleanup, "node_died", now_ms, ORPHAN_GRACE_MS_MAX)
 
     def abandon(self) -> RunOrder | None:
         """Return the order of the cleanup still due after all hooks were killed, if any. Invalidates the queue."""
@@ -283,14 +351,18 @@ class RunQueue:
         if self.waiting is not None and self.waiting["seq"] == lease.seq:
             self._skip(self.waiting, "deadline")
             self.waiting = None
-        self._end_unless_cleanup("deadline", late_ms=int(late_ms))
+        if self._active_event not in CLEANERS:
+            self._park_or_end(self.leases.due_cleanup, "deadline", now_ms, late_ms=int(late_ms))
 
     def tick(self, now_ms: float) -> None:
-        """End the waits for a failed cleanup and for a notification hook, if their time is over."""
+        """End the waits of a parked run, for a failed cleanup and for a notification hook, if their time is over."""
         self.leases.give_up_retries(now_ms)
+        if self._parked_until is not None and now_ms >= self._parked_until:
+            self._end_parked(late_ms=int(now_ms - self._parked_until))
         if self._notification_until is not None and now_ms >= self._notification_until:
             self._notification_until = None
-            self._end_unless_cleanup("replaced")
+            if self._active_event not in CLEANERS:
+                self._end("replaced")
 
     # Hooks. Until the caller has the lock of the node, a hook of another guard may run.
 
@@ -300,19 +372,29 @@ class RunQueue:
             return
         if self.idle:
             self.leases.expect_no_cleanup()
-        for lease in self.leases.over(self._active_event == "leader"):
+        for lease in self.leases.over(self._active_event == "leader" or self.parked is not None):
             assert lease.claim is not None, "only runs under a lease are returned"
             self._actions.append(Release(lease.claim))
 
     def start_next(self, now_ms: float) -> None:
         """Start a run if none is active: a cleanup that is due, else the waiting run. The caller must have the lock."""
-        if self.active is not None or (order := self._take_next(now_ms)) is None:
+        if self.active is not None:
+            return
+        if self.parked is not None and not self._is_cleanup_next:
+            self._end_parked()  # Its cleanup was dropped, and no other hook may run beside it.
+            return
+        if (order := self._take_next(now_ms)) is None:
             return
         self.active = order
         self._actions.append(Start(order))
         self.leases.started(order)
         if self.leases.current is not None:
             self._pass_deadline_on(self.leases.current)
+
+    @property
+    def _is_cleanup_next(self) -> bool:
+        waits = self.waiting is not None and self.waiting["event"] in CLEANERS
+        return waits or self._unstarted_cleanup is not None or self.leases.cleanup_is_due
 
     def _take_next(self, now_ms: float) -> RunOrder | None:
         if self._unstarted_cleanup is not None:  # Nothing else may start before it, even while it waits for its retry.
@@ -330,6 +412,34 @@ class RunQueue:
         retry = self._own_retry
         return retry.order if retry is not None and now_ms >= retry.retry_at else None
 
+    def launched(self) -> None:
+        """Note that the hook of the active run has exited with 0 by itself, and has left processes."""
+        self._has_launched = self._active_event == "leader"
+
+    def survived(self, survivors: Survivors) -> None:
+        """Note that SIGKILL has not ended all processes of the active or the parked run."""
+        is_job = self._active_event == "leader" or self.parked is not None
+        if survivors is Survivors.FOREIGN and not (is_job and self.leases.closed_term):
+            return
+        if survivors is Survivors.FOREIGN and self._survivors is not survivors:
+            self._actions.append(TellFailure(self.leases.closed_term, CANNOT_KILL))
+        self._survivors = survivors
+
+    def parked_ended(self, end: RunEnd, now_ms: float) -> None:
+        """Handle the end of the parked run, and then that of its cleanup if that has waited for it."""
+        order = self.parked
+        assert order is not None, "no run is parked"
+        self.parked = None
+        self._parked_until = None
+        self._survivors = None
+        self._actions.append(FinishParked())
+        if end.has_escaped:
+            self.leases.escaped(order)
+        cleanup_end = self._cleanup_end
+        self._cleanup_end = None
+        if cleanup_end is not None:
+            self.ended(cleanup_end, now_ms)
+
     def ended(self, end: RunEnd, now_ms: float) -> None:
         """Handle the end of the active run.
 
@@ -337,9 +447,16 @@ class RunQueue:
         run is reported as finished, and the leases learn how it has ended.
         """
         order = self.active
-        self.active = None
-        self._notification_until = None
         assert order is not None, "no run is active"
+        is_tried_again = end.was_interrupted or end.lacked is not None
+        if self.parked is not None and not is_tried_again:
+            self._cleanup_end = end
+            self._end_parked()
+            return
+        self.active = None
+        self._has_launched = False
+        self._survivors = None
+        self._notification_until = None
         self._interruptions += end.was_interrupted  # Counts 1 if it was.
         undoes_something = order["env"].get("ZRAFT_REASON") != "startup"
         may_repeat = undoes_something and end.was_interrupted and self._interruptions < INTERRUPTIONS_MAX
@@ -362,17 +479,34 @@ class RunQueue:
         if end.has_failed:
             self.leases.failed(order["seq"])
         self.leases.finished(order, end.exit_code, now_ms, by_itself=end.is_done)
+        if order["event"] in CLEANERS and self.leases.stopping_term:
+            self._actions.append(TellFailure(self.leases.stopping_term, end.failure))
 
     def _pass_deadline_on(self, lease: GuardLease) -> None:
         if self.active is not None and self.active["seq"] == lease.seq:
             self._actions.append(SetDeadline(lease.deadline_ms))
 
-    def _end_unless_cleanup(self, reason: str, grace_ms_max: int | None = None, late_ms: int = 0) -> None:
-        if self._active_event not in CLEANERS:
+    def _park_or_end(
+        self, cleanup: RunOrder | None, reason: str, now_ms: float, grace_ms_max: int | None = None, late_ms: int = 0
+    ) -> None:
+        """Park the active run if `cleanup` must find its daemon alive; otherwise end it."""
+        if cleanup is None or not (self._has_launched and cleanup.get("spares_daemon")):
             self._end(reason, grace_ms_max, late_ms)
+            return
+        self.parked = self.active
+        self.active = None
+        self._has_launched = False
+        self._parked_until = now_ms - late_ms + (cleanup["timeout_ms"] or 0) + cleanup["grace_ms"]
+        self._actions.append(Park(reason, late_ms, int(self._parked_until)))
+
+    def _end_parked(self, late_ms: int = 0) -> None:
+        if self.parked is not None and self._parked_until is not None:
+            self._parked_until = None
+            self._actions.append(EndParked(max(0, self.parked["grace_ms"] - late_ms)))
 
     def _end(self, reason: str, grace_ms_max: int | None = None, late_ms: int = 0) -> None:
         """End the active hook, if any. A delay shortens the grace period: the next leader does not wait longer."""
+        self._has_launched = False
         if self.active is not None:
             grace_ms = self.active["grace_ms"] if grace_ms_max is None else min(self.active["grace_ms"], grace_ms_max)
             self._actions.append(End(reason, max(0, grace_ms - late_ms), late_ms))

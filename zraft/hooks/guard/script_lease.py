@@ -15,8 +15,8 @@ A cleanup that exits with an error has undone nothing for certain. If it is to b
 that succeeds, for the grace period at most. The node orders the retries, with current variables. Once the node has died
 or stops, the guard repeats the failed order by itself.
 
-A run with `needs_clean_stop` belongs to a node with a power-off hook. Its secret is published only after a cleanup has
-succeeded, however long that takes, and never if the guard exits before.
+The secret of a run with `needs_clean_stop` is published only after a cleanup has succeeded, however long that takes,
+and never if the guard exits before. The same goes for a lease that a cleanup with that field closes.
 """
 
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
@@ -57,6 +57,8 @@ class GuardLease:
         """The order for the cleanup that the guard starts by itself."""
         self.open = True
         """The node may still hold the lease. Once False, it stays False."""
+        self.has_started = False
+        """The hook was started, and has not failed to start."""
         self.is_retry = False
         """The hook has run before under this lease, and no cleanup has followed."""
 
@@ -137,6 +139,11 @@ class GuardLeases:
             if self._pending is self.current:
                 self._reason = reason
 
+    def await_success(self) -> None:
+        """Release the open lease only after a cleanup has succeeded, since one that blocks is about to close it."""
+        if self.current is not None and self.current.open and self.current.has_started:
+            self._unstopped.add(self.current.seq)
+
     def orphan(self) -> None:
         """Close the lease because the node has died.
 
@@ -168,6 +175,7 @@ class GuardLeases:
     def started(self, order: RunOrder) -> None:
         """Record that a hook is being started: a `leader` run makes a cleanup pending, and a cleanup clears that."""
         if self.current is not None and order["seq"] == self.current.seq:
+            self.current.has_started = True
             if self.current.afterwards is not None:
                 self._set_pending(self.current)
             if self.current.claim is not None and self.current.claim["lasting"]:
@@ -184,6 +192,8 @@ class GuardLeases:
         """Record that a hook could not be started. It has no effects, unless it had run before."""
         self._uncleaned.discard(seq)
         self._unstopped.discard(seq)
+        if self.current is not None and self.current.seq == seq:
+            self.current.has_started = False
         if seq == self._own_cleanup_seq:
             self._cleaned_up_seq = None  # The node may order this cleanup again.
         if self._pending is not None and self._pending.seq == seq and not self._pending.is_retry:
@@ -277,12 +287,20 @@ class GuardLeases:
         return {**order, "env": {**order["env"], "ZRAFT_REASON": reason}}
 
     @property
+    def due_cleanup(self) -> RunOrder | None:
+        """The order of the cleanup that the guard must run by itself now; None if there is none."""
+        return self._pending.afterwards if self._pending is not None and self._reason is not None else None
+
+    @property
+    def closed_term(self) -> int:
+        """The term of the newest lease, if that is closed; otherwise 0."""
+        lease = self.current
+        return 0 if lease is None or lease.open or lease.claim is None else lease.claim["term"]
+
+    @property
     def stopping_term(self) -> int:
         """The term of a closed lease that waits for a cleanup to succeed; 0 if there is none."""
-        lease = self.current
-        if not self._unstopped or lease is None or lease.open or lease.claim is None:
-            return 0
-        return lease.claim["term"]
+        return self.closed_term if self._unstopped else 0
 
     @property
     def has_unpublished(self) -> bool:

@@ -139,6 +139,10 @@ class Ended(_Exit, frozen=True, kw_only=True):
     """How long after the deadline of its lease the run was ended."""
     cut_short: bool = False
     """Whether a fault has cut a planned stop short."""
+    needed_sigkill: bool = False
+    """Whether a process of the run has outlasted its grace period."""
+    ended_leftovers: bool = False
+    """Whether the hook had exited with 0, and processes that it left were ended at its timeout."""
     daemon_crash: int | None = None
     """The exit code, or the negative signal, of the hook's daemon if that has crashed."""
 

@@ -1,8 +1,8 @@
-"""Tracks whether the service of the last script lease is down, for a node with a power-off hook. No I/O.
+"""Tracks whether the job of the last script lease is down, or may still be up. No I/O.
 
-See step 10 in `zraft.hooks.deciding.guarantee`. Here, the *holder* is the lease holder of the last lease in the log. A
-leader acquires its own lease only once it no longer has to wait for that holder. So if the leader fails meanwhile, the
-next one finds the same holder.
+See steps 10 and 11 in `zraft.hooks.deciding.guarantee`. Here, the *holder* is the lease holder of the last lease in the
+log. A leader acquires its own lease only once it no longer has to wait for that holder. So if the leader fails
+meanwhile, the next one finds the same holder.
 """
 
 from math import inf
@@ -12,9 +12,9 @@ from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.raft.types import NodeId, Report, Term
 from zraft.replica.job.consensus import AppliedLog, Consensus
 from zraft.replica.job.lease_notices import LeaseNotices
-from zraft.wire.fitness import condition_in
+from zraft.wire.fitness import Condition, condition_in
 from zraft.wire.job_stop import Cleanup
-from zraft.wire.script_lease import ScriptLease
+from zraft.wire.script_lease import Notice, ScriptLease
 
 
 class Contact(NamedTuple):
@@ -26,12 +26,22 @@ class Contact(NamedTuple):
     """The newest term that it is known to have reached."""
     has_hook: bool = True
     """Whether it has a power-off hook. A node that has never reported counts as having one."""
-    cleanup_failure: str = ""
-    """How its follower hook has failed; empty if it has not."""
+    has_job: bool = False
+    """Whether it has said that it runs the job."""
+
+
+class _Doubt(NamedTuple):
+    """What the holder of a lease has said against the end of its job."""
+
+    term: Term = 0
+    up_at: float = -inf
+    """When it last said that the job may be up."""
+    failure: str = ""
+    """Why it could not stop the job."""
 
 
 class LastHolder:
-    """Collects the evidence that the holder's service is down. Without a power-off hook, none is needed."""
+    """Collects the evidence for and against the end of the holder's job."""
 
     def __init__(self, raft: Consensus, machines: AppliedLog, scheduler: HookScheduler, notices: LeaseNotices) -> None:
         self._raft = raft
@@ -39,15 +49,20 @@ class LastHolder:
         self._scheduler = scheduler
         self._notices = notices
         self._has_hook = scheduler.settings.has_power_off
+        self._needs_clean_stop = scheduler.settings.needs_clean_stop
         self._contacts: dict[NodeId, Contact] = {}
+        self._doubt = _Doubt()
         self._clean_term: Term = 0
-        """The term of the newest lease whose service has stopped, by its holder's report or by a proved job stop."""
+        """The term of the newest lease whose job is down by a report, a proved job stop, or the operator's word."""
         self.powered_off_term: Term = 0
         """The term of the lease whose holder the hook has powered off, as long as that holder stays silent."""
 
-    def contact(self, node: NodeId) -> Contact:
-        """Return what was last heard of a node."""
-        return self._contacts.get(node, Contact())
+    # -- input ---------------------------------------------------------------------------------------------------------
+
+    def follows(self, node: NodeId) -> bool:
+        """Return whether the messages of a node matter here. This is asked for each message, so it must be cheap."""
+        held = self._machines.lease_state.held
+        return self._has_hook or (held is not None and held.lease.term < self._raft.term and held.lease.node == node)
 
     def heard(self, node: NodeId, term: Term, now: float) -> None:
         """Note a sign of life of a node that has reached `term`."""
@@ -57,17 +72,39 @@ class LastHolder:
         if lease is not None and lease.node == node:
             self.powered_off_term = 0  # The power-off has not worked, or the host is back and reports for itself.
 
-    def reported(self, node: NodeId, term: Term, report: Report) -> None:
+    def guard_says(self, node: NodeId, sign: Notice, now: float) -> None:
+        """Note a guard's sign of life. It may come before this node knows of a later term."""
+        held = self._machines.lease_state.held
+        if held is not None and held.lease.node == node and sign.term in (0, held.lease.term):
+            self._may_be_up(held.lease, now, sign.failure)
+
+    def reported(self, node: NodeId, term: Term, report: Report, now: float) -> None:
         """Note the condition that a node has reported in `term`."""
         has_hook = bool(report.get("has_power_off"))
-        failure = str(report.get("follower_failure", ""))
-        self._contacts[node] = self.contact(node)._replace(has_hook=has_hook, cleanup_failure=failure)
-        lease = self.awaited
-        if lease is None or lease.node != node or term <= lease.term:
-            return
-        condition = condition_in(report)
-        if condition.cleanup == Cleanup.DONE and not condition.is_cleaning:
+        self._contacts[node] = self.contact(node)._replace(has_hook=has_hook, has_job=bool(report.get("is_holder")))
+        lease = self._earlier_lease
+        if lease is not None and lease.node == node and term > lease.term and not self.is_down:
+            self._holder_reported(lease, condition_in(report), now)
+
+    def _holder_reported(self, lease: ScriptLease, holder: Condition, now: float) -> None:
+        # Only a node under the rule reports its cleanup as owed before its first follower hook has run.
+        is_under_rule = holder.needs_clean_stop or holder.has_power_off
+        is_clean = is_under_rule and holder.cleanup == Cleanup.DONE and not holder.is_cleaning
+        if is_clean or holder.excused_term >= lease.term:
             self._clean_term = lease.term
+        elif is_under_rule and not holder.has_stuck_run:
+            self._may_be_up(lease, now, holder.follower_failure)
+        elif not (is_under_rule or holder.has_unfinished_run or (holder.owes_cleanup and not holder.cleanup)):
+            self._doubt = self._doubt._replace(failure="")  # It is back with other settings, or with nothing to stop.
+
+    def _may_be_up(self, lease: ScriptLease, now: float, failure: str) -> None:
+        self._doubt = _Doubt(lease.term, now, failure or self._doubt_of(lease).failure)
+
+    def assume_stopped(self, node: NodeId, term: Term) -> None:
+        """Take the operator's word that the job of this lease is down."""
+        lease = self._earlier_lease
+        if lease is not None and (lease.node, lease.term) == (node, term):
+            self._clean_term = term
 
     def follow_stop(self) -> None:
         """Record a proved stop of the job, so that it still counts after the next start.
@@ -79,33 +116,61 @@ class LastHolder:
         if stop is not None and stop.is_proved and lease_state.held is not None:
             self._clean_term = lease_state.held.lease.term
 
+    # -- what follows --------------------------------------------------------------------------------------------------
+
+    def contact(self, node: NodeId) -> Contact:
+        """Return what was last heard of a node."""
+        return self._contacts.get(node, Contact())
+
     @property
     def _earlier_lease(self) -> ScriptLease | None:
-        """The last lease, if it is of an earlier term and this node has a power-off hook."""
+        """The last lease, if it is of an earlier term."""
         held = self._machines.lease_state.held  # The last lease in the log.
-        if not self._has_hook or held is None or held.lease.term >= self._raft.term:
-            return None
-        return held.lease
+        return None if held is None or held.lease.term >= self._raft.term else held.lease
+
+    def _doubt_of(self, lease: ScriptLease) -> _Doubt:
+        return self._doubt if self._doubt.term == lease.term else _Doubt()
 
     @property
     def is_down(self) -> bool:
-        """Whether the service of the last lease is known to be down."""
+        """Whether the job of the last lease is known to be down."""
         lease = self._earlier_lease
         if lease is None:
             return False
-        # The evidence is a notice from the holder's guard, a report of its cleanup, or a power-off.
         if lease.term in (self._notices.shown, self._clean_term, self.powered_off_term):
             return True
-        return lease.node == self._raft.id and self._scheduler.node_condition.is_clean
+        own = self._scheduler.node_condition
+        is_clean = self._needs_clean_stop and own.is_clean
+        return lease.node == self._raft.id and (is_clean or own.excused_term >= lease.term)
+
+    @property
+    def doubted(self) -> ScriptLease | None:
+        """The last lease, if its job may be up on a member. After a removal, the lease only has to expire."""
+        lease = self._earlier_lease
+        if lease is None or self.is_down:
+            return None
+        return lease if lease.node == self._raft.id or lease.node in self._raft.peers else None
+
+    @property
+    def up_at(self) -> float:
+        """When the holder last said that its job may be up; infinite for this node, if it follows the rule."""
+        lease = self.doubted
+        if lease is None:
+            return -inf
+        return inf if lease.node == self._raft.id and self._needs_clean_stop else self._doubt_of(lease).up_at
+
+    @property
+    def failure(self) -> str:
+        """Why the holder could not stop the job; empty unless that keeps the job from starting."""
+        lease = self.doubted
+        if lease is None:
+            return ""
+        if lease.node == self._raft.id:
+            return self._scheduler.role_hooks.cleanup_failure if self._needs_clean_stop else ""
+        return self._doubt_of(lease).failure
 
     @property
     def awaited(self) -> ScriptLease | None:
-        """The last lease, if a leader needs evidence that its service is down; otherwise None.
-
-        For a holder without a power-off hook, and for one that an operator has removed, the lease only has to expire.
-        """
-        lease = self._earlier_lease
-        if lease is None or self.is_down or not self.contact(lease.node).has_hook:
-            return None
-        is_member = lease.node == self._raft.id or lease.node in self._raft.peers
-        return lease if is_member else None
+        """The last lease, if this node and its holder have a power-off hook, so that silence ends no wait."""
+        lease = self.doubted if self._has_hook else None
+        return lease if lease is not None and self.contact(lease.node).has_hook else None

@@ -19,7 +19,7 @@ the lease under which this node runs the job, or 0. A *cleanup* is a run of the 
 """
 
 from collections.abc import Callable
-from math import inf
+from math import ceil, inf
 from typing import NamedTuple
 
 from zraft.hooks.deciding.guarantee import free_from
@@ -36,7 +36,7 @@ from zraft.replica.job.last_holder import LastHolder
 from zraft.replica.job.lease_notices import LeaseNotices
 from zraft.replica.job.power_off import PowerOff
 from zraft.wire.event_types import HookEvent, HookState
-from zraft.wire.power_off import PowerOffView
+from zraft.wire.power_off import HolderState, PowerOffView
 from zraft.wire.script_exit import ExitReason
 from zraft.wire.script_lease import SECRET_BYTES, Claim, Finishing, Notice, StopCause
 
@@ -141,7 +141,7 @@ class LeaseHolder:
         event = self._scheduler.reported(report, self._clock.now_ms())
         if event and event.event == "power_off":
             self.power_off.reported(event, self._clock.now_ms())
-        if self.power_off.is_enabled and not self._scheduler.node_condition.is_clean:
+        if self._scheduler.settings.needs_clean_stop and not self._scheduler.node_condition.is_clean:
             return event  # Only a cleanup that has succeeded proves anything (step 10).
         # `CLEANERS` are the hooks that can be a cleanup.
         if self._unbounded_proof is not None and event and event.event in CLEANERS and event.is_over:
@@ -219,6 +219,7 @@ class LeaseHolder:
             self._send_order(order)
         # The orders may have ended a lease, so the role is computed again.
         wants_lease = self._scheduler.wants_lease(self._node_role(may_start=may_start), now)
+        self.last_holder.follow_stop()
         if wants_lease:
             self._request_lease(now)
         if self.power_off.is_enabled:
@@ -230,8 +231,7 @@ class LeaseHolder:
             self.deadline = min(self.deadline, self._guard_deadline)
 
     def _advance_power_off(self, role: NodeRole, now: float, *, wants_lease: bool) -> None:
-        """Start or kill the power-off hook (step 10)."""
-        self.last_holder.follow_stop()
+        """Start or kill the power-off hook (step 13)."""
         for order in self.power_off.advance(role, self.elected.at, now, wants_lease=wants_lease):
             self._send_order(order)
         if wants_lease and self.last_holder.awaited is not None:  # Each answer to a heartbeat may change the decision.
@@ -284,28 +284,50 @@ class LeaseHolder:
     def unbounded_holder(self) -> NodeId | None:
         """The member whose job may still run without a deadline. Only an operator may remove it (step 7)."""
         held = self._machines.lease_state.held
-        if held is not None and held.unbounded and held.lease.term != self.notices.shown:
+        if (
+            held is not None
+            and held.unbounded
+            and held.lease.term != self.notices.shown
+            and not self.last_holder.is_down
+        ):
             return held.lease.node
         return None
 
     # -- acquiring the lease -------------------------------------------------------------------------------------------
 
     def free_from(self) -> float:
-        """Return the time from which this leader may acquire the lease (steps 3, 6 and 10 of the proof)."""
-        if self.last_holder.is_down:
+        """Return the time from which this leader may acquire the lease (steps 3, 6, 10, 11 and 13 of the proof)."""
+        holder = self.last_holder
+        if holder.is_down:
             return self.elected.at
-        return inf if self.power_off.blocks(self._clock.now_ms()) else self._expires_at()
+        if holder.failure or self.power_off.blocks(self._clock.now_ms()):
+            return inf
+        return self._expires_at(holder.up_at)
 
-    def power_off_view(self, now: float) -> PowerOffView | None:
-        """Return what this node knows of the last holder, if it leads and has a power-off hook."""
-        if not (self.power_off.is_enabled and self._raft.is_established):
+    def holder_view(self, now: float) -> PowerOffView | None:
+        """Return what this node knows of the last holder, if it leads, and more than a short wait depends on that."""
+        if not self._raft.is_established:
             return None
-        return self.power_off.view(self.elected.at, self._expires_at(), now)
+        holder = self.last_holder
+        lease = holder.doubted
+        free_from = self.free_from()
+        is_notable = self._scheduler.settings.needs_clean_stop or holder.up_at > -inf
+        if holder.awaited is not None or lease is None or now >= free_from or not is_notable:
+            return self.power_off.view(self.elected.at, free_from, now)
+        heard_at = max(holder.contact(lease.node).heard_at, holder.up_at)
+        if now < heard_at + self._scheduler.settings.yield_after_ms:
+            state = HolderState.STOP_FAILED if holder.failure else HolderState.STOPPING
+            return PowerOffView(lease.node, state, holder.failure)
+        starts_in_ms = None if free_from == inf else ceil(free_from - now)
+        return PowerOffView(lease.node, HolderState.SILENT, holder.failure, starts_in_ms=starts_in_ms)
 
-    def _expires_at(self) -> float:
-        """Return the time from which the job of the last lease no longer runs, by its notice or by its expiry."""
+    def _expires_at(self, up_at: float = -inf) -> float:
+        """Return the time from which the job of the last lease no longer runs, by its notice or by its expiry.
+
+        `up_at` is when its holder last said that the job may be up.
+        """
         held = self._machines.lease_state.held
-        since = self.elected.at
+        since = max(self.elected.at, up_at)
         has_notice = held is not None and held.lease.term == self.notices.shown
         others = self._raft.peers
         if held is not None and held.unbounded and held.lease.node not in (*others, self._raft.id):
@@ -361,9 +383,11 @@ class LeaseHolder:
             return inf
         if held is not None and held.lease.term >= self._raft.term:
             return inf
-        if held is not None and held.unbounded and held.lease.term != self.notices.shown:
+        if self.last_holder.is_down:
+            return self.elected.at
+        if (held is not None and held.unbounded) or self.last_holder.failure:
             return inf
-        return self._expires_at()
+        return self._expires_at(self.last_holder.up_at)
 
     # -- the guard -----------------------------------------------------------------------------------------------------
 

@@ -179,12 +179,12 @@ class PowerOff:
 
     # -- the status ----------------------------------------------------------------------------------------------------
 
-    def view(self, elected_at: float, expires_at: float, now: float) -> PowerOffView | None:
+    def view(self, elected_at: float, free_from: float, now: float) -> PowerOffView | None:
         """Return what this leader knows of the holder; None if there is nothing to say."""
         lease = self._holder.awaited
         if lease is None:
             return self._outcome_view(now)
-        return self._view_of(lease, elected_at, expires_at, now)
+        return self._view_of(lease, elected_at, free_from, now)
 
     def _outcome_view(self, now: float) -> PowerOffView | None:
         if self._outcome is None:
@@ -192,17 +192,17 @@ class PowerOff:
         view, ended_at = self._outcome
         return replace(view, ago_ms=int(now - ended_at)) if view.node in self._raft.peers else None
 
-    def _view_of(self, lease: ScriptLease, elected_at: float, expires_at: float, now: float) -> PowerOffView:
+    def _view_of(self, lease: ScriptLease, elected_at: float, free_from: float, now: float) -> PowerOffView:
         node = lease.node
         attempt = self._attempt_for(lease)
         if attempt is not None and attempt.failures:
-            starts_in_ms = None if self.blocks(now) else _time_until(expires_at, now)
+            starts_in_ms = _time_until(free_from, now)
             return PowerOffView(node, HolderState.POWER_OFF_FAILED, attempt.failure, starts_in_ms=starts_in_ms)
         if attempt is not None and self._scheduler.runs.has_any("power_off"):
             return PowerOffView(node, HolderState.POWERING_OFF)
         contact = self._holder.contact(node)
         is_own = node == self._raft.id
-        failure = self._scheduler.role_hooks.cleanup_failure if is_own else contact.cleanup_failure
+        failure = self._holder.failure
         if is_own or now < contact.heard_at + self._scheduler.settings.yield_after_ms:
             return PowerOffView(node, HolderState.STOP_FAILED if failure else HolderState.STOPPING, failure)
         due_in_ms = _time_until(self._due_at(lease, elected_at), now) if self._is_about_to_start else None

@@ -68,7 +68,7 @@ class ScriptStatus(msgspec.Struct):
         holds = role.leader is not None and lease_state.is_held_by(role.leader, self.raft.term)
         is_unbounded = self.lease.unbounded_holder is not None
         view = LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused, is_unbounded, stop)
-        return replace(view, power_off=self.lease.power_off_view(now), free_in_ms=free_in_ms)
+        return replace(view, power_off=self.lease.holder_view(now), free_in_ms=free_in_ms)
 
     def _wait(self, now: float) -> _Wait:
         """Return what this leader waits for before the job runs."""
@@ -83,7 +83,7 @@ class ScriptStatus(msgspec.Struct):
                 f"proof that the job on {node} (term {held.lease.term}) has ended;"
                 " it has no deadline because scripts were paused."
                 f" Run zraft leader --transfer {node}, once it answers: it does not wait for itself;"
-                f" or zraft member remove {node}, if its host is off for good"
+                f" or zraft job start --assume-stopped {node}, if its host is off"
             )
         return _Wait(f"the job to stop on {node}, {left_ms / 1_000:.1f} s at most", round(left_ms))
 
@@ -104,11 +104,24 @@ class ScriptStatus(msgspec.Struct):
             return "hooks are paused: zraft hooks resume"
         if self.placement.awaits_check and not is_cleaning:
             return "its health check, which must pass again after zraft job start"
-        if (holder := self.lease.power_off_view(now)) is not None and holder.is_awaited:
-            return _holder_text(holder)
+        holder = self.lease.holder_view(now)
+        if holder is not None and holder.is_awaited and (text := self._holder_text(holder)):
+            return text
         if not self.raft.is_established or is_cleaning or held is None or left_ms <= 0:
             return retry_wait or (self._cleanup_text(now) if is_cleaning else "its log entry to be committed")
         return None
+
+    def _holder_text(self, holder: PowerOffView) -> str:
+        """Return the text beside `LeaseView.power_off`; empty if the leader only waits for time to pass."""
+        if holder.state == HolderState.POWER_OFF_FAILED:
+            return f"the power-off of {holder.node}; the hook failed ({holder.failure})"
+        if holder.state == HolderState.POWERING_OFF:
+            return f"the power-off hook for {holder.node}"
+        if holder.state == HolderState.SILENT and self.lease.last_holder.awaited is not None:
+            return f"{holder.node} to answer, or to be powered off"
+        if holder.failure:
+            return f"the follower hook on {holder.node}, which failed ({holder.failure})"
+        return "" if holder.state == HolderState.SILENT else f"the follower hook on {holder.node}"
 
     def _cleanup_text(self, now: float) -> str:
         """Return which part of a running cleanup the leader waits for."""
@@ -144,24 +157,11 @@ class ScriptStatus(msgspec.Struct):
         found += [
             scheduler.leader_hook.leftovers.warning,
             scheduler.role_hooks.following.warning,
-            self.placement.start_stop.warning(now),
             scheduler.leader_hook.last.warning,
             scheduler.cleanups.lost_service,
             self.placement.last_cleanup.warning,
         ]
         return [each for each in found if each]
-
-
-def _holder_text(holder: PowerOffView) -> str:
-    """Return what the leader waits for, as the text beside `LeaseView.power_off`."""
-    if holder.state in (HolderState.STOPPING, HolderState.STOP_FAILED):
-        failure = f", which failed ({holder.failure})" if holder.failure else ""
-        return f"the follower hook on {holder.node}{failure}"
-    if holder.state == HolderState.SILENT:
-        return f"{holder.node} to answer, or to be powered off"
-    if holder.failure:
-        return f"the power-off of {holder.node}; the hook failed ({holder.failure})"
-    return f"the power-off hook for {holder.node}"
 
 
 def retry_text(scheduler: HookScheduler, now_ms: float) -> str:

@@ -83,11 +83,17 @@ class StopProof(msgspec.Struct):
         if held is None:
             return _Lack(Awaits.COMMIT)
         left_ms = self.lease.stopped_from() - now
-        if left_ms == inf:
-            return _Lack(Awaits.NOTICE, held.lease.node)
         if left_ms > 0:
-            return _Lack(Awaits.LEASE, held.lease.node, ceil(left_ms))
+            return self._lack_of_holder(leader, held.lease.node, left_ms)
         return self._lack_of_cleanup(stop, leader, held.lease.node) or _Lack(Awaits.COMMIT)
+
+    def _lack_of_holder(self, leader: Leader, holder: NodeId, left_ms: float) -> _Lack:
+        """Return what the proof waits for while the job of the last lease may be up, for `left_ms` at most."""
+        if self.lease.last_holder.up_at == -inf:  # The holder has not said so itself.
+            return _Lack(Awaits.NOTICE, holder) if left_ms == inf else _Lack(Awaits.LEASE, holder, ceil(left_ms))
+        if holder in self._reports(leader):
+            return _Lack(Awaits.REPAIR if self.lease.last_holder.failure else Awaits.CLEANUP, holder)
+        return _Lack(Awaits.REPORT, holder)
 
     def _lack_of_cleanup(self, stop: StandingStop, leader: Leader, holder: NodeId) -> _Lack | None:
         """Return which cleanup the proof waits for, given the last lease holder; None if it waits for none."""

@@ -163,7 +163,8 @@ class Pilot:
             self._spared = node
             fix = f"if its host is off: zraft member remove {node}"
             self._log("WARNING", f"keeping {node}, whose leader script has no deadline since a pause; {fix}")
-        awaited = self._lease.last_holder.awaited  # The last script lease, if its service is not known to be down.
+        holder = self._lease.last_holder
+        awaited = holder.doubted if holder.failure else holder.awaited  # The last lease, if no time ends the wait.
         may_have_service = awaited is not None and awaited.node == node
         if may_have_service and node != self._spared:
             self._spared = node
