@@ -58,9 +58,9 @@ spec:
       enableServiceLinks: false
       # The pod's first process then reaps what scripts leave behind.
       shareProcessNamespace: true
-      # The job gets 5 s to stop, and the follower hook 60 s. Without hooks a node stops at once.
-      # If you set hooks.stop_grace_ms, add it here, or the container is killed while the job is finishing.
-      terminationGracePeriodSeconds: 90
+      # The job gets 30 s to stop, and the follower hook 60 s. Without hooks a node stops at once.
+      # If you raise hooks.stop_grace_ms, raise this too, or the container is killed while the job is finishing.
+      terminationGracePeriodSeconds: 120
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

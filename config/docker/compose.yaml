@@ -40,9 +40,9 @@ services:
       secret:
         condition: service_completed_successfully
     restart: unless-stopped
-    # The job gets 5 s to stop, and the follower hook 60 s. Without hooks a node stops at once.
-    # If you set hooks.stop_grace_ms, add it here, or the container is killed while the job is finishing.
-    stop_grace_period: 90s
+    # The job gets 30 s to stop, and the follower hook 60 s. Without hooks a node stops at once.
+    # If you raise hooks.stop_grace_ms, raise this too, or the container is killed while the job is finishing.
+    stop_grace_period: 120s
     healthcheck:
       # Docker knows only the exit codes 0 and 1.
       test: [CMD-SHELL, "zraft health || exit 1"]

@@ -193,6 +193,7 @@ def test_stop_ends_the_script_first(rig: Make) -> None:
 
 def test_stubborn_script_delays_stop_by_grace_period(rig: Make) -> None:
     one = rig(nodes=1)
+    one.document["hooks"]["stop_grace_ms"] = one.document["hooks"]["grace_ms"]
     script = runs_script(one, "trap '' TERM; while :; do sleep 1; done")
     began = time.monotonic()
     one.nodes["n1"].signal(signal.SIGTERM)
@@ -235,7 +236,7 @@ def test_script_that_changes_its_user_is_reported(rig: Make) -> None:
     """Without CAP_KILL, a node may not end a process of another user: as if its script had used sudo."""
     one = rig(nodes=1)
     script = {"run": ["/bin/sh", "-c", "exec sleep 60"], "user": "nobody", "cwd": "/", "on_failure": "ignore"}
-    one.document["hooks"] = {"leader": script, "grace_ms": 300, "timeout_ms": 60_000}
+    one.document["hooks"] = {"leader": script, "grace_ms": 300, "stop_grace_ms": 300, "timeout_ms": 60_000}
     one.write()
     node = one.start("n1", wrapper=("setpriv", "--bounding-set=-kill"))
     line = node.printed("this node may not end process ")

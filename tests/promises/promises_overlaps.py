@@ -108,6 +108,8 @@ class Chaos:
         }
         self._ledger.mode(self._setup.modes[0])
         flags = self._setup.flags
+        if "--stop-grace" not in flags:  # Some jobs ignore SIGTERM.
+            place.environment["ZRAFT_HOOKS_STOP_GRACE_MS"] = str(GRACE_MS)
         self._cluster.up("--follower-script", self._ledger.follower, *flags, self._ledger.leader, nodes=self._nodes)
 
     def trial(self, kind: str) -> Trial:

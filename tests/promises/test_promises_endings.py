@@ -112,7 +112,7 @@ def test_honcho_ctrl_c_leaves_no_process(place: Sandbox):
 def test_sigkill_of_up_leaves_no_process(cluster: Cluster, place: Sandbox, script: str):
     leader = write_script(place.path / "leader.sh", SCRIPTS[script])
     environment = place.path / "env"
-    environment.write_text(f"ZRAFT_HOOKS_GRACE_MS={GRACE_MS}\n")
+    environment.write_text(f"ZRAFT_HOOKS_GRACE_MS={GRACE_MS}\nZRAFT_HOOKS_STOP_GRACE_MS={GRACE_MS}\n")
     words = cluster.up_words("--leader-script", leader, "--env-file", environment)
     with place.running(*words) as process:
         Output(process).printed("cluster ready: ")

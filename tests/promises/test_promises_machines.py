@@ -124,7 +124,7 @@ def verdict(history: list[Seen], **limits: int) -> Verdict:
 
 @pytest.mark.thorough
 def test_cuts_under_load_and_a_restart_of_all(bridge: Bridge, place: Sandbox):
-    place.environment["ZRAFT_HOOKS_GRACE_MS"] = "500"
+    place.environment |= {"ZRAFT_HOOKS_GRACE_MS": "500", "ZRAFT_HOOKS_STOP_GRACE_MS": "500"}
     *nodes, outside = a, b, c, _ = [bridge.machine(name) for name in ("a", "b", "c", "outside")]
     with Ledger(place) as ledger:
         ledger.mode("ignores SIGTERM and leaves its group")

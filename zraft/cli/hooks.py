@@ -394,8 +394,7 @@ def _set_paused(paused: bool, config_file: ConfigFile, timeout: float, as_json: 
     note_which(config, config_file)
     # Before a resume, all nodes read their env_file again. This has a note on each node that has not.
     reread_notes = [] if paused else reread_everywhere(config, timeout)
-    may_lose_stop_grace = not paused and config.hooks.stop_grace_ms is not None
-    statuses = ask_all(config)[1] if may_lose_stop_grace else {}
+    statuses = {} if paused else ask_all(config)[1]  # A resume may deny the job its stop grace.
     with Client(config, timeout_s=timeout) as client:
         set_state = client.pause_hooks if paused else client.resume_hooks
         set_state()

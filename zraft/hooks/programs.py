@@ -290,7 +290,7 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
         clock_drift_max=hooks.clock_drift_max,
         start_period_ms=0 if hooks.check is None else hooks.check.start_period_ms,
         backoff_max_ms=hooks.backoff_max_ms,
-        stop_grace_ms=hooks.stop_grace_ms or 0,
+        stop_grace_ms=bundled.stop_grace_ms(hooks),
         must_power_off=hooks.on_power_off_failure == "block",
     )
 

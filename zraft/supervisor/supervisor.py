@@ -21,6 +21,7 @@ from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, ZraftError
 from zraft.files import refuse_deleted
 from zraft.hooks.running.foreign_processes import describe_process
+from zraft.job.bundled import stop_grace_ms
 from zraft.job.state.job_state import Cause, job_state
 from zraft.raft.types import NodeId
 from zraft.signals import SAME_SIGNAL_MS, Wakeup
@@ -493,7 +494,7 @@ class Supervisor:
             stop_ms=self.config.hooks.short_stopping_ms + STOP_MARGIN_MS,
             log=self._printer.event,
             record=partial(self._record, node_id),
-            stop_grace_ms=self.config.hooks.stop_grace_ms or 0,
+            stop_grace_ms=stop_grace_ms(self.config.hooks),
         )
 
     def _spawn(self, node_id: NodeId) -> NodeProcess:
@@ -513,7 +514,7 @@ class Supervisor:
         except ConfigError as error:
             self._log(f"the supervisor keeps its settings: {error.mistakes[0]}")
         hooks = self.config.hooks
-        node.set_limits(self.config.supervisor, hooks.short_stopping_ms + STOP_MARGIN_MS, hooks.stop_grace_ms or 0)
+        node.set_limits(self.config.supervisor, hooks.short_stopping_ms + STOP_MARGIN_MS, stop_grace_ms(hooks))
         self._gateways.renew(node.id)
 
     def _spawn_gateway(self, node_id: NodeId, listener: int | None) -> NodeProcess:

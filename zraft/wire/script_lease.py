@@ -234,7 +234,7 @@ class ScriptRun(msgspec.Struct, frozen=True):
     is_in_daemon_loop: bool = False
     """Whether runs keep exiting with 0 and leaving processes that zraft ends, and no check has passed under them."""
     stop_grace_ms: int = 0
-    """The node's ``hooks.stop_grace_ms``; 0 if it has none."""
+    """The node's stop grace, given or by default; 0 if it has none."""
     finishing: Finishing | None = None
     stopped_seq: int = 0
     """The newest run that was told to finish. After a restart, that is the run before this one."""

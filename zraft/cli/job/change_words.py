@@ -92,7 +92,7 @@ def old_grace_notes(change: Change, running: Report) -> Iterator[str]:
     old = reported_job(running)
     if change.after.hooks.stop_grace_ms in (None, old.stop_grace_ms):
         return
-    old_s = (old.stop_grace_ms or old.grace_ms) / 1_000
+    old_s = (old.hooks().planned_grace_ms or old.grace_ms) / 1_000
     yield f"the current run is still stopped with the old grace of {old_s:g} s; --stop-grace applies from the next run"
 
 

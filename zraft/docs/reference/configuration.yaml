@@ -244,7 +244,8 @@ hooks:
   # the job gets at most 4000 ms.
   grace_ms: 5000
   # How long the job may take to exit at a planned stop, such as a restart, a drain or a shutdown. It does not delay
-  # a failover, where grace_ms applies. At least grace_ms, and not for mode `oneshot`. Null: the same as grace_ms.
+  # a failover, where grace_ms applies. At least grace_ms, and not for mode `oneshot`. Null: 30000, or grace_ms if
+  # that is longer.
   stop_grace_ms: null
   # The longest pause before a node runs its failed job again. Null: 10000 for a service, else 300000.
   backoff_max_ms: null

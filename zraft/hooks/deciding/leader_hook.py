@@ -51,10 +51,15 @@ class LeaderHook:
         if self._settings.programs["leader"].mode is Mode.ONESHOT:
             return True
         if self._settings.spares_daemon("follower"):
-            return self._life.state is State.SERVING and self.last.has_done_its_work
+            return self.awaits("follower")
         had_lasting_daemon = self.has_lost_processes and self.leftovers.has_outlived_timeout
         has_left_processes = self.leftovers.has_processes or had_lasting_daemon
         return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
+
+    def awaits(self, cleanup: str) -> bool:
+        """Return whether the hook has exited with 0, and what it has left gets no signal before this cleanup hook."""
+        has_launched = self._life.state is State.SERVING and self.last.has_done_its_work
+        return has_launched and self._settings.spares_daemon(cleanup)
 
     def reported(self, run: OrderedRun, report: RunReport, now_ms: float, *, is_current: bool) -> str:
         """Handle a report about any hook; return its last line of output if it has ended without success.

@@ -358,7 +358,7 @@ class HookScheduler:
             has_daemon=hook.last.has_done_its_work and hook.leftovers.has_processes,
             daemon_crash=hook.leftovers.crash if hook.has_lost_processes else "",
             grace_ms=max(self.settings.grace_ms, self.settings.stop_grace_ms),
-            stop_grace_ms=self.settings.stop_grace_ms,
+            stop_grace_ms=0 if hook.is_start_script else self.settings.stop_grace_ms,
             finishing=self.stop_progress.finishing(now_ms),
             stopped_seq=self.stop_progress.seq,
             stop_result=self.stop_progress.result or "",

@@ -1,6 +1,6 @@
 """Decides when the job finishes for a planned stop, and when a fault cuts that short.
 
-With ``hooks.stop_grace_ms``, every planned stop takes the same course. The job gets its stop signal, and the node keeps
+Every planned stop of a running job takes the same course. The job gets its stop signal, and the node keeps
 leading and renewing the script lease until the job has exited. Only then does it hand over, end its term or shut down.
 If nothing is planned by then, the job starts again on this node, which is all that a restart needs.
 
