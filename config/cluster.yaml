@@ -15,8 +15,8 @@ nodes:
 
 # These samples only print the node's role. To move a service of your own, put two executable scripts next to the
 # Procfile (chmod 755), and replace `leader` and `follower` below with:
-#   leader: {run: ../start.sh, cwd: .., mode: oneshot}  # Starts the service on the new leader, then exits.
-#   follower: {run: ../stop.sh, cwd: ..}                # Stops it. Must also succeed if the service is not running.
+#   leader: {run: ../start.sh, cwd: ..}   # Starts the service on the new leader, then exits.
+#   follower: {run: ../stop.sh, cwd: ..}  # Stops it. Must also succeed if the service is not running.
 # Each node runs stop.sh when it starts, so stop only that node's copy: put $ZRAFT_NODE in the name of the pid file.
 hooks:
   leader: ../scripts/leader.sh

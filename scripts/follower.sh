@@ -1,12 +1,18 @@
 #!/bin/sh
 # Runs on a node when it starts, and whenever it stops leading. This example prints a line and exits.
 #
-# Put here what undoes leader.sh: stop the job, release the IP address, demote the database. The hook must be safe to
-# run twice, and on a node that never led. The next hook of this node waits for it, at most ZRAFT_TIMEOUT_MS
-# milliseconds.
+# Put here what undoes leader.sh: stop the job, release the IP address, demote the database. No other node starts the job
+# until this hook has exited with 0, which it must do within ZRAFT_TIMEOUT_MS milliseconds. So wait until the service is
+# down, and also exit with 0 if it was not running. After a crash, its pid file may be stale: the process is gone, or
+# another program has its number. These lines stop a daemon called myapp, and allow for both:
 #
-# Once you fill in both hooks, set a mode for leader.sh: oneshot if it exits after starting the service, or service if it
-# keeps running. Without a mode, a slow stop can overlap with the next leader's start.
+#   pid=$(cat "$ZRAFT_NODE.pid" 2>/dev/null) || exit 0
+#   is_running() { [ "$(cat "/proc/$pid/comm" 2>/dev/null)" = myapp ]; }
+#   if is_running; then kill "$pid"; fi
+#   while is_running; do sleep 0.1; done
+#   rm -f "$ZRAFT_NODE.pid"
+#
+# If your hook stops nothing, as when it only announces the role, give --on-follower-failure ignore.
 #
 # Each node runs this hook when it starts. So if several nodes run on one machine, each needs its own service, for
 # example named after $ZRAFT_NODE. Otherwise the start of a standby stops the leader's service.

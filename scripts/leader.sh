@@ -5,11 +5,7 @@
 # also keep running, as a service. When this node stops leading, it gets SIGTERM, and SIGKILL after ZRAFT_GRACE_MS
 # milliseconds.
 #
-# Once you fill in both hooks, set a mode. Without one, a slow stop can overlap with the next leader's start.
-#   oneshot   if this hook exits after starting the service. The next leader then waits for follower.sh.
-#   service   if this hook keeps running.
-# Give --leader-mode oneshot, or write this under hooks in the configuration:
-#   leader: {run: ../scripts/leader.sh, mode: oneshot}
+# If it starts a service and exits, stop that service in follower.sh. The next leader waits until that has succeeded.
 #
 #   $1 event   $2 role   $3 node   $4 term        (also in ZRAFT_EVENT, ZRAFT_ROLE, ZRAFT_NODE, ZRAFT_TERM)
 #

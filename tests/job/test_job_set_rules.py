@@ -239,8 +239,6 @@ EVENTS = {"--": "leader", "--leader-script": "leader", "--follower-script": "fol
 def modelled(saved, flags, here):
     """Return the scripts after ``job set`` as the manual describes it; None for a refusal."""
     given = {EVENTS[flag]: flags[flag] for flag in EVENTS if flag in flags}
-    if "leader" in given and saved.get("leader", {}).get("mode") == "oneshot" and "--leader-mode" not in flags:
-        return None
     cwd = here / flags.get("--cwd", "")
     scripts = {event: dict(keys) for event, keys in saved.items() if given.get(event) != "none"}
     variables = {key: value for keys in saved.values() for key, value in keys.items() if key.startswith("env_file")}
@@ -301,6 +299,30 @@ def test_follower_timeout_is_saved_and_needs_a_follower_script(job):
     job("set", "--follower-script", "./b", "--follower-timeout", "0.5")
     job("set", "--follower-script", "./a")
     assert job("show")["follower"]["timeout_ms"] == 500
+
+
+def test_follower_policy_is_saved_and_kept_but_block_is_never_written(job, capsys):
+    job("set", "--leader-script", "./a")
+    with pytest.raises(ConfigError, match="add --follower-script"):
+        job("set", "--on-follower-failure", "retry")
+    with pytest.raises(ConfigError, match="--on-follower-failure: "):
+        job("set", "--follower-script", "./b", "--on-follower-failure", "step_down")
+    job("set", "--follower-script", "./b", "--on-follower-failure", "block")
+    assert "on_failure" not in FILE.read_text()
+    changes = job("set", "--on-follower-failure", "ignore")["differences"]
+    assert changes == [{"key": "follower.on_failure", "old": "block", "new": "ignore"}]
+    assert commands.run(["job", "set", "--leader-script", "./b"]) == 0
+    assert "follower's on_failure (ignore)" in capsys.readouterr().out
+    job("set", "--on-follower-failure", "block")
+    assert "on_failure" not in FILE.read_text()
+
+
+def test_power_off_policy_is_saved_only_if_it_is_wait(job):
+    hooks = ("--leader-script", "./a", "--follower-script", "./b", "--power-off-script", "./b")
+    job("set", *hooks, "--on-power-off-failure", "wait")
+    assert load(FILE, env={}).hooks.on_power_off_failure == "wait"
+    job("set", "--on-power-off-failure", "block")
+    assert "on_power_off_failure" not in FILE.read_text()
 
 
 def test_change_is_told_with_its_surprises(job, here, capsys, monkeypatch):

@@ -18,7 +18,7 @@ import msgspec
 from zraft.config import endpoints
 from zraft.config.environment import PREFIX, nearest
 from zraft.config.project_paths import Base
-from zraft.config.schema import OPTIONS, PROGRAMS, SECTIONS, Config, HookCheck, HookProgram, Node
+from zraft.config.schema import OPTIONS, PROGRAMS, SECTIONS, Config, HookCheck, HookProgram, Node, OnFollowerFailure
 from zraft.config.typos import is_misplaced, may_affect_connection
 from zraft.config.yaml_reader import Place, missing_space, read
 from zraft.keys import is_secret
@@ -41,7 +41,7 @@ _PROGRAM_KEYS = frozenset(f"hooks.{event}" for event in PROGRAMS)
 """Options whose value is a program."""
 _ON_FAILURE: dict[str, Any] = {
     _LEADER: Literal["step_down", "retry", "ignore"],
-    "hooks.follower": Literal["block", "retry", "ignore"],
+    "hooks.follower": OnFollowerFailure,
     "hooks.leader_changed": Literal["retry", "ignore"],
 }
 """The values of `on_failure`, for each program that may have it."""

@@ -10,7 +10,7 @@ from typing import Literal
 
 from zraft.config.job.edit import JOB, NONE, Given, JobEdit, TypedLine
 from zraft.config.project_paths import typed_directory, typed_path
-from zraft.config.schema import OnPowerOffFailure, OnSuccess, SignalTo, StopSignal
+from zraft.config.schema import OnFollowerFailure, OnPowerOffFailure, OnSuccess, SignalTo, StopSignal
 from zraft.config.settings import convert, signal_name
 from zraft.config.up_options import Step
 from zraft.errors import ConfigError
@@ -35,6 +35,7 @@ def parse_flags(
     grace_s: float | None = None,
     stop_grace: str | None = None,
     follower_timeout_s: float | None = None,
+    on_follower_failure: str | None = None,
     on_success: str | None = None,
     stop_signal: str | None = None,
     signal_to: str | None = None,
@@ -70,6 +71,7 @@ def parse_flags(
         grace_s=_seconds(grace_s, "--grace", 0.001),
         stop_grace_s=None if stop_grace is None else _stop_grace(stop_grace),
         follower_timeout_s=_seconds(follower_timeout_s, "--follower-timeout", 0.001),
+        on_follower_failure=None if on_follower_failure is None else _on_follower_failure(on_follower_failure),
         on_success=None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
         stop_signal=None if stop_signal is None else _stop_signal(stop_signal),
         signal_to=None if signal_to is None else _keyword(signal_to, SignalTo, "--signal-to"),
@@ -168,6 +170,10 @@ def _keyword(text: str, kind: object, flag: str) -> str:
         return str(convert(text, kind, strict=False))
     except ValueError as error:
         raise ConfigError(f"{flag}: {error}") from None
+
+
+def _on_follower_failure(text: str) -> str:
+    return _keyword(text, OnFollowerFailure, "--on-follower-failure")
 
 
 def _on_power_off_failure(text: str) -> str:

@@ -70,6 +70,8 @@ def _value(values: Values, key: str) -> Any:
     event, _, name = key.partition(".")
     if key in values or f"{event}.command" not in values:
         return values.get(key)
+    if key == "follower.on_failure":
+        return "block"
     return getattr(Check() if event == "check" else Hook(), name, None)
 
 

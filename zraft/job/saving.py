@@ -23,6 +23,7 @@ _NAMES = {
     "stop_grace_s": "stop grace in seconds",
     "start_period_s": "start period in seconds",
     "follower_timeout_s": "timeout of the follower hook in seconds",
+    "on_follower_failure": "on_failure of the follower hook",
     "mode": "leader mode",
     "on_power_off_failure": "on_power_off_failure",
     "env_file": "env_file of the scripts",
@@ -88,6 +89,8 @@ def _setting(key: str, step: Step, job: Job, part: str) -> tuple[str, str | None
     if step.field not in _NAMES:
         command = None if script is None else str(script)
         return hook_name(part), command
+    if step.field == "on_follower_failure":
+        return _NAMES[step.field], job.hooks().on_failure_of("follower")
     value = getattr(script if part in PROGRAMS else job, key.rpartition(".")[2], None)
     # A number is a time in milliseconds, which the flags give in seconds.
     text = f"{value / 1_000:.8g}" if isinstance(value, int) else value

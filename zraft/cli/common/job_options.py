@@ -24,8 +24,9 @@ FollowerScript = Annotated[
     str | None,
     typer.Option(
         metavar="SCRIPT",
-        help="The follower hook: a file or command that undoes the leader hook and exits."
-        " It runs when a node starts or steps down. Only a file gets the arguments event, role, node and term.",
+        help="The follower hook: a file or command that undoes the leader hook, and exits with 0 once the service is"
+        " down. The next leader waits for that. It runs when a node starts or steps down. Only a file gets the"
+        " arguments event, role, node and term.",
     ),
 ]
 ScriptEnvFile = Annotated[
@@ -41,9 +42,8 @@ LeaderMode = Annotated[
     typer.Option(
         metavar="MODE",
         case_sensitive=False,
-        help="How the leader hook behaves. service: it keeps running, and an exit is a failure."
-        " oneshot: it starts a service and exits, and the next leader waits for the follower hook."
-        " any: it may exit or keep running.",
+        help="What an exit of the leader hook means. any (default): it may exit or keep running."
+        " service: it keeps running, and an exit is a failure. oneshot: it must exit within its timeout.",
     ),
 ]
 Check = Annotated[
@@ -91,8 +91,16 @@ FollowerTimeout = Annotated[
     typer.Option(
         metavar="SECONDS",
         parser=durations.seconds(),
-        help="Timeout of the follower hook. In oneshot mode, a failover from a lost host waits at least this long."
-        " Default: 60.",
+        help="Timeout of the follower hook. A failover from a lost host waits at least this long. Default: 60.",
+    ),
+]
+OnFollowerFailure = Annotated[
+    str | None,
+    typer.Option(
+        metavar="block|retry|ignore",
+        help="What happens while the follower hook fails. block (default): it is retried, and no other node starts"
+        " the job. retry: it is retried, but the job moves anyway. ignore: nothing. The last two are for a hook that"
+        " stops nothing.",
     ),
 ]
 PowerOffScript = Annotated[
@@ -100,15 +108,15 @@ PowerOffScript = Annotated[
     typer.Option(
         metavar="SCRIPT",
         help="The power-off hook: a file or command that turns off the host of the node $ZRAFT_TARGET. A new leader"
-        " runs it if the last one is silent for about 2 s. Needs oneshot mode; none removes it.",
+        " runs it if the last one is silent for about 2 s. Needs a follower hook; none removes it.",
     ),
 ]
 OnPowerOffFailure = Annotated[
     str | None,
     typer.Option(
-        metavar="wait|block",
-        help="What happens while the power-off hook fails. wait (default): the job starts as late as it would without"
-        " that hook. block: the job does not start.",
+        metavar="block|wait",
+        help="What happens while the power-off hook fails. block (default): the job does not start."
+        " wait: the job starts as late as it would without that hook.",
     ),
 ]
 OnSuccess = Annotated[
@@ -154,6 +162,7 @@ class JobFlags(NamedTuple):
     leader_script: LeaderScript = None
     follower_script: FollowerScript = None
     follower_timeout: FollowerTimeout = None
+    on_follower_failure: OnFollowerFailure = None
     leader_mode: LeaderMode = None
     check: Check = None
     leader_check: LeaderCheck = None
@@ -183,6 +192,7 @@ class JobFlags(NamedTuple):
             grace_s=self.grace,
             stop_grace=self.stop_grace,
             follower_timeout_s=self.follower_timeout,
+            on_follower_failure=self.on_follower_failure,
             on_success=self.on_success,
             stop_signal=self.stop_signal,
             signal_to=self.signal_to,

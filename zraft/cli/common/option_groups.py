@@ -8,6 +8,7 @@ _JOB = {
         "--follower-script",
         "--leader-mode",
         "--on-success",
+        "--on-follower-failure",
         "--script-env-file",
         "--cwd",
         "--floating-ip",

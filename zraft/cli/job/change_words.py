@@ -64,7 +64,7 @@ def kept(change: Change) -> Values:
         return {}
     keys = [f"leader.{name}" for name in ("env_file", "user", "env", "timeout_ms", "on_failure")]
     keys += ["follower.command", "check.command", "stop.command", "power_off.command", "floating_ips"]
-    keys += ["grace_ms", "stop_grace_ms"]
+    keys += ["follower.on_failure", "grace_ms", "stop_grace_ms"]
     return {key: change.new[key] for key in keys if key in change.new and change.new[key] == change.old.get(key)}
 
 

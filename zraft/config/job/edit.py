@@ -74,6 +74,7 @@ FLAGS = {
     "grace_s": Flag("--grace", "hooks.grace_ms"),
     "stop_grace_s": Flag("--stop-grace", "hooks.stop_grace_ms"),
     "follower_timeout_s": Flag("--follower-timeout", "hooks.follower.timeout_ms"),
+    "on_follower_failure": Flag("--on-follower-failure", "hooks.follower.on_failure"),
     "on_success": Flag("--on-success", "hooks.leader.on_success"),
     "stop_signal": Flag("--stop-signal", "hooks.leader.stop_signal"),
     "signal_to": Flag("--signal-to", "hooks.leader.sigterm"),
@@ -104,6 +105,7 @@ class JobEdit(msgspec.Struct, frozen=True):
     signal_to: str | None = None
     power_off: Given | None = None
     on_power_off_failure: str | None = None
+    on_follower_failure: str | None = None
 
     # What ``-- CMD`` is short for; see `with_implied`.
     implied_mode: str | None = None
@@ -147,10 +149,7 @@ class JobEdit(msgspec.Struct, frozen=True):
         return replace(self, implied_mode=mode, sigterm="group", inherit_env=tuple(self.new_scripts))
 
     def apply(self, job: Job, rules: Rules = Rules.KEEP, directory: str | None = None) -> Job:
-        """Return the job as this edit leaves it. With a `directory`, the scripts that it gives run there.
-
-        Raises `ConfigError` if `Rules.AFRESH` would drop the mode ``oneshot``.
-        """
+        """Return the job as this edit leaves it. With a `directory`, the scripts that it gives run there."""
         if self.floating_ips is not None:
             job = _with_ips(job, self.floating_ips) if self.floating_ips else _without_ips(job)
         leader = self._leader(job, rules, directory)
@@ -190,7 +189,9 @@ class JobEdit(msgspec.Struct, frozen=True):
             new = _with_job_environment(new, job.follower, job, leader)
         if new is None:
             return None
-        return replace(new, **_given(timeout_ms=_ms(self.follower_timeout_s)))
+        # The default means ``block``. That word is not saved, since the previous release would refuse the file.
+        on_failure = Hook().on_failure if self.on_follower_failure == "block" else self.on_follower_failure
+        return replace(new, **_given(timeout_ms=_ms(self.follower_timeout_s), on_failure=on_failure))
 
     def _check(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Check | None:
         given = self.check or self.leader_check

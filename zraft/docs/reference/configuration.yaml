@@ -171,7 +171,7 @@ storage:
 #     run: [../scripts/leader.sh, --fast]   # path and arguments; zraft adds its own arguments after them
 #     mode: service                         # only for leader, see there
 #     timeout_ms: 30000                     # timeout; see hooks.timeout_ms
-#     on_failure: retry                     # only for leader, see there
+#     on_failure: retry                     # for leader, follower and leader_changed, see there
 #     on_success: restart                   # only for leader, see there
 #     user: backup                          # run as this user, with its groups and HOME; needs root for another user
 #     cwd: ../work                          # working directory; default: that of this file, or / if closed to `user`
@@ -191,12 +191,9 @@ hooks:
   # run the job. Only one node holds the lease at a time, so the hook never starts while that of another node may
   # still run. Default: null
   # Also: ZRAFT_SCRIPT_LEADER_PATH.
-  # mode:
-  #   any        The hook exits by itself, or runs as long as the node leads.
-  #   null       (default) Like any. But once it has exited by itself, the next leader waits for your follower or stop
-  #              hook, as long as the script lease lasts.
-  #   oneshot    It exits within its timeout. Its effects last until the follower hook has undone them, so the next
-  #              leader waits for that too.
+  # mode, which says what the hook's exit means:
+  #   any        (default) The hook exits by itself, or runs as long as the node leads.
+  #   oneshot    It must exit within its timeout.
   #   service    It runs as long as the node leads; if it exits earlier, it has failed, and its other processes are
   #              ended. They go on in its place only if it exits with 0 within 5 s, or within the check's start period.
   # on_success, for a service:
@@ -208,10 +205,13 @@ hooks:
   #   ignore     Do nothing.
   # Exit code 75 always asks for another run. 126 and 127 always step down.
   leader: ../scripts/leader.sh
-  # Runs when a node starts, and after each run of the leader hook on that node. It must be safe to run twice.
+  # Runs when a node starts, and after each run of the leader hook on that node. It must exit with 0 once the
+  # service is down, also if that was not running.
   # on_failure:
-  #   retry      (default) The node is unfit until the hook has succeeded. It is repeated after a pause that doubles
-  #              from 0.25 s to 32 s, and at once when the check recovers.
+  #   block      (default) No other node starts the job until the hook has succeeded, and a failover from a lost host
+  #              waits for the hook's whole timeout. It is repeated after a pause that doubles from 0.25 s to 32 s, and
+  #              at once when the check recovers. Meanwhile the node is unfit.
+  #   retry      The hook is repeated, and the node is unfit, but the job moves anyway. For a hook that stops nothing.
   #   ignore     Do nothing.
   # Default: null
   # Also: ZRAFT_SCRIPT_FOLLOWER_PATH.
@@ -220,13 +220,14 @@ hooks:
   stop: null
   # Runs when a node becomes a candidate; it may lose the election.
   candidate: null
-  # Runs on every node when the leader changes. ZRAFT_LEADER is the new leader. on_failure: as for follower.
+  # Runs on every node when the leader changes. ZRAFT_LEADER is the new leader. on_failure: retry (default) or
+  # ignore, as for follower.
   leader_changed: null
-  # For mode `oneshot`. Turns off the host of the node ZRAFT_TARGET, and exits with 0 once that is off. A new leader runs
-  # it if the last one is silent. With this hook, a failing follower hook blocks the takeover: zraft help power-off
+  # Turns off the host of the node ZRAFT_TARGET, and exits with 0 once that is off. A new leader runs it if the last one
+  # is silent. It needs a follower hook: zraft help power-off
   power_off: null
-  # While that hook fails. wait: the job starts once the script lease has expired. block: it does not start.
-  on_power_off_failure: wait
+  # While that hook fails. block: the job does not start. wait: it starts once the script lease has expired.
+  on_power_off_failure: block
   # Health check: exit code 0 means that this node is fit to lead. A path, or a map:
   #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3, required: false, start_period_ms: 0,
   #    only_one: false, only_leader: false, user: NAME, cwd: PATH, env: {}, env_file: PATH, inherit_env: false}
