@@ -38,6 +38,8 @@ PATIENCE_S = 30.0
 """How long a step may take before it counts as stuck: ten times the expected time."""
 RUN_S = 1.05
 """How long a run of the job lasts, so that most faults meet an automatic restart."""
+FOLLOWER_TIMEOUT_S = 1
+"""The next leader waits for a silent host this much longer, so the default would outlast `PATIENCE_S`."""
 FAULTY_DISK = Path(__file__).parent / "faulty_disk"
 
 
@@ -107,7 +109,7 @@ class Chaos:
             "ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS": "400",
         }
         self._ledger.mode(self._setup.modes[0])
-        flags = self._setup.flags
+        flags = "--follower-timeout", str(FOLLOWER_TIMEOUT_S), *self._setup.flags
         if "--stop-grace" not in flags:  # Some jobs ignore SIGTERM.
             place.environment["ZRAFT_HOOKS_STOP_GRACE_MS"] = str(GRACE_MS)
         self._cluster.up("--follower-script", self._ledger.follower, *flags, self._ledger.leader, nodes=self._nodes)
