@@ -17,6 +17,7 @@ from zraft.hooks import programs as account
 from zraft.hooks.deciding.guarantee import parts, waits_ms
 from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import RunContext, hook_settings, run_order
+from zraft.job import bundled
 from zraft.job.checking.start_check import check_hooks
 from zraft.node.bootstrap import check_scripts
 
@@ -189,3 +190,36 @@ def test_working_directory_closed_to_user_is_warned_about(load: Load, tmp_path: 
     elsewhere = load("hooks: {stop: {run: /usr/bin/true, user: nobody}}")
     assert hook_settings(elsewhere, "n1", {}).programs["stop"].cwd == "/", "a run directory is its owner's alone"
     assert check_hooks(elsewhere) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("key", "field"),
+    [
+        ("", "signals_group"),
+        (", sigterm: group", "signals_group"),
+        (", sigterm: main", "signals_main"),
+        (", sigterm: all", ""),
+    ],
+)
+def test_missing_sigterm_means_group(tmp_path: Path, key: str, field: str) -> None:
+    loaded = config.load(tmp_path / "cluster.yaml", text=f"hooks: {{leader: {{run: /job{key}}}}}{NODE}", env={})
+    order = run_order(hook_settings(loaded, "n1", {}), "leader", 1, NOW)
+    assert "".join(name for name in order if name.startswith("signals_")) == field
+
+
+@pytest.mark.parametrize(
+    ("hooks", "stop_grace_ms"),
+    [
+        ("leader: /job", 30_000),
+        ("leader: /job, grace_ms: 100", 30_000),
+        ("leader: /job, grace_ms: 45000", 45_000),
+        ("leader: /job, stop_grace_ms: 6000", 6_000),
+        ("leader: {run: /job, mode: oneshot}", 0),
+        (f"leader: {bundled.DIRECTORY}/leader.sh", 0),
+    ],
+)
+def test_stop_grace_has_a_default_and_is_no_part_of_the_lease(tmp_path: Path, hooks: str, stop_grace_ms: int) -> None:
+    loaded = config.load(tmp_path / "cluster.yaml", text=f"hooks: {{{hooks}}}{NODE}", env={})
+    settings = hook_settings(loaded, "n1", {})
+    assert settings.stop_grace_ms == stop_grace_ms
+    assert settings.handover_ms == settings.yield_after_ms + settings.grace_ms + settings.kill_margin_ms

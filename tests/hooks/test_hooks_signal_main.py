@@ -93,6 +93,27 @@ def test_each_generation_gets_one_signal_after_the_exit_of_its_parent(guard, pla
     guard.until("ended", seq=1)
 
 
+@pytest.mark.parametrize("place", ["plain", "holder", "by hand"])
+def test_default_spares_the_children_of_a_program(guard, place):
+    pids = start_family(guard, place=place, signal_to=SignalTo.GROUP, grace_ms=100, stop_grace_ms=LONG_MS)
+    guard.process.tell({"kind": "finish", "seq": 1, "grace_ms": LONG_MS})
+    guard.until("output", line="main got 15")
+    assert signals_after_a_while(guard) == ["main got 15"]
+    os.kill(pids["main"], signal.SIGUSR1)
+    guard.until("output", line="child got 15")
+    guard.end()
+    guard.until("ended", seq=1)
+
+
+def test_all_reaches_each_generation_at_once(guard):
+    pids = start_family(guard, signal_to=SignalTo.ALL)
+    guard.end()
+    guard.until_lines(1, 6)
+    for pid in pids.values():
+        os.kill(pid, signal.SIGUSR1)
+    assert sorted(guard.lines(1)[3:]) == ["child got 15", "grandchild got 15", "main got 15"]
+
+
 def test_orphan_gets_the_signal_while_the_main_process_still_runs(guard):
     """No SIGCHLD tells the keeper of this orphan, since its parent was not the keeper's child."""
     pids = start_family(guard)

@@ -69,7 +69,6 @@ def test_job_is_short_for_ordinary_keys(is_new):
             "cwd": "..",
             "mode": "service",
             "inherit_env": True,
-            "sigterm": "group",
         },
         "follower": {"run": "../job", "inherit_env": True},
         "check": {"run": ["/bin/sh", "-c", "exec ./job x"], "cwd": "..", "inherit_env": True},
@@ -145,7 +144,7 @@ def test_file_of_the_last_release_runs_its_script_as_before(here, monkeypatch):
     FILE.write_text(f"{FILE.read_text()}hooks:\n  leader: {here}/job\n")
     order = order_of(launch := up())
     assert (order["argv"], order["cwd"]) == ([f"{here}/job", "leader", "leader", "n1", "1"], f"{here}/.zraft")
-    assert "TOKEN" not in order["env"] and not order["is_service"] and "signals_group" not in order
+    assert "TOKEN" not in order["env"] and not order["is_service"]
     assert summary.start_lines(launch.settings) == [f"Leader hook: {here}/job; in {here}/.zraft; mode: not given"]
 
 
@@ -222,10 +221,10 @@ def test_redirection_of_bash_is_warned_of():
 
 def test_hook_in_place_of_a_job_says_what_it_keeps():
     up("./job")
-    assert "keeps mode: service, inherit_env: true, sigterm: group from" in " ".join(up(leader="job").notes)
+    assert "keeps mode: service, inherit_env: true from" in " ".join(up(leader="job").notes)
     launch = prepare(UpOptions(edit=parse_flags("true", None, "oneshot", None), directory=RUN), {}, lambda _: True)
     launch.lock.release()
-    assert "keeps inherit_env: true, sigterm: group from" in " ".join(launch.notes)
+    assert "keeps inherit_env: true from" in " ".join(launch.notes)
     assert "hook keeps" not in " ".join(up("./job").notes)
 
 
@@ -322,21 +321,14 @@ def test_leader_check_is_a_check_until_a_plain_one_replaces_it():
 
 @pytest.mark.parametrize(
     ("signal_to", "value", "origin"),
-    [("Main", "main", "--signal-to"), ("all", "all", "--signal-to"), (None, "group", "-- CMD")],
+    [("Main", "main", "--signal-to"), ("all", "all", "--signal-to"), (None, "group", None)],
 )
 def test_signal_to_reaches_nodes_whose_file_is_not_changed(signal_to, value, origin):
     Path("own.yaml").write_text("nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n")
     edit = parse_flags(None, None, None, None, job=("./job",), signal_to=signal_to)
     settings = config.load(Path("own.yaml"), env=Additions(steps_of(edit)).added_to({}))
     assert settings.hooks.program("leader").sigterm == value
-    assert settings.origins["hooks.leader.sigterm"] == origin
-
-
-def test_start_with_a_stop_grace_alone_names_signal_to():
-    edit = parse_flags(None, None, None, None, job=("./job",), stop_grace="30", run_directory=RUN)
-    launch = prepare(UpOptions(edit=edit, directory=RUN), {}, lambda _: True)
-    launch.lock.release()
-    assert sum("--signal-to main" in note for note in launch.notes) == 1
+    assert settings.origins.get("hooks.leader.sigterm") == origin
 
 
 def test_signal_to_refuses_other_words():

@@ -248,7 +248,7 @@ def modelled(saved, flags, here):
             scripts[event] = variables | {"inherit_env": inherits}
         scripts[event] |= {"command": given[event] if " " in given[event] else str(cwd / given[event]), "cwd": str(cwd)}
         scripts[event] |= {"inherit_env": True} if "--" in flags else {}
-    of_leader = {"command": f"exec {flags['--']}", "mode": "service", "sigterm": "group"} if "--" in flags else {}
+    of_leader = {"command": f"exec {flags['--']}", "mode": "service"} if "--" in flags else {}
     of_leader |= {"mode": flags["--leader-mode"]} if "--leader-mode" in flags else {}
     of_leader |= {"stop_signal": flags["--stop-signal"]} if "--stop-signal" in flags else {}
     of_all = {"cwd": str(cwd)} if "--cwd" in flags else {}
@@ -429,12 +429,12 @@ def test_stop_grace_is_checked_at_a_start_and_in_variables():
         load(FILE, env={})
 
 
-@pytest.mark.parametrize(("stop_grace", "count"), [("30", 1), ("none", 0)])
+@pytest.mark.parametrize(("stop_grace", "count"), [("60", 1), ("30", 0), ("none", 0)])
 def test_new_stop_grace_does_not_apply_to_the_current_run(stop_grace, count):
     up("./a")
     flags = parse_flags(None, None, None, None, stop_grace=stop_grace)
     change = job_change.draft(FILE.absolute(), flags, (), {}, os.environ)
-    assert "".join(old_grace_notes(change, report_of(change.before))).count("old grace of 5 s") == count
+    assert "".join(old_grace_notes(change, report_of(change.before))).count("old grace of 30 s") == count
     assert not [*old_grace_notes(change, report_of(change.after))]
 
 
@@ -451,22 +451,5 @@ def test_signal_to_is_saved_kept_by_a_start_and_reset_with_a_new_program(job, ca
     assert "--signal-to group (was main)" in capsys.readouterr().out
     assert sigterm() == "group"
     job("set", "--signal-to", "all", "--", "./a")
+    up("./b")
     assert sigterm() == "all"
-
-
-@pytest.mark.parametrize(
-    ("saved", "flags", "has_note"),
-    [
-        (None, "--stop-grace 30", True),
-        (None, "--stop-grace 30 --signal-to group", False),
-        (None, "--stop-grace none", False),
-        (None, "--grace 30", False),
-        ("main", "--stop-grace 30", False),
-        ("main", "--stop-grace 30 -- ./b", True),
-    ],
-)
-def test_stop_grace_alone_gets_one_note_if_children_are_signalled(capsys, saved, flags, has_note):
-    up("./a", signal_to=saved)
-    capsys.readouterr()
-    assert commands.run(["job", "set", *flags.split()]) == 0
-    assert capsys.readouterr().err.count("add --signal-to main") == has_note

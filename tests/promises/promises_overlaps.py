@@ -223,7 +223,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=len(NODES))
     setups = parser.add_mutually_exclusive_group()
     for flag, setup, text in (
-        ("--job", JOB, "a worker that recycles itself, with sigterm: group"),
+        ("--job", JOB, "a worker that recycles itself"),
         ("--long-stops", LONG_STOPS, "a job with a stop grace, and faults while it is finishing"),
     ):
         setups.add_argument(flag, dest="setup", action="store_const", const=setup, default=SCRIPT, help=text)

@@ -231,7 +231,7 @@ def run(
         programs = {event: msgspec.structs.replace(program, path_env=own)}
         settings = msgspec.structs.replace(settings, base_env={}, programs=programs)
     # The order is what a node would hand to the process that runs the hook. 1 is the number of the run.
-    order = run_order(settings, event, 1, _example(event, runs_on, leader), is_shown=True)
+    order = run_order(settings, event, 1, _example(event, runs_on, leader))
     if event == "power_off":
         print_note(_BY_HAND)
     if as_json:

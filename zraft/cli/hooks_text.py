@@ -103,9 +103,9 @@ def _surroundings(script: Hook | Check, directory: str | None) -> Iterator[str]:
 
 
 def _signals(hook: Hook, program: Program) -> Iterator[str]:
-    """Yield how a hook is stopped, if that is not SIGTERM to all of its processes."""
-    if program.signal_to is SignalTo.GROUP:
-        yield f"SIG{hook.stop_signal} goes to its process group first"
+    """Yield how a hook is stopped, if that is not the default."""
+    if program.signal_to is SignalTo.ALL:
+        yield f"SIG{hook.stop_signal} goes to all of its processes at once"
     elif program.signal_to is SignalTo.MAIN:
         yield f"SIG{hook.stop_signal} goes to its main process first"
     elif hook.stop_signal != "TERM":

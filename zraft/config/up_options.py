@@ -25,7 +25,7 @@ DEFAULT_OF_UP = "default of zraft cluster up"
 _FIELDS = {flag.key: field for field, flag in FLAGS.items()}
 _SIGTERM = FLAGS["signal_to"].key
 _GIVEN_SIGTERM = "hooks.leader.signal_to"
-"""The key of ``--signal-to`` in `VARIABLE`. There, `_SIGTERM` stands for the value that ``-- CMD`` implies."""
+"""The key of ``--signal-to`` in `VARIABLE`. There, `_SIGTERM` is the default, as ``-- CMD`` wrote it up to 0.21."""
 
 
 class Step(NamedTuple):
@@ -57,7 +57,7 @@ class Step(NamedTuple):
     @classmethod
     def decoded(cls, key: str, value: str | list[Any]) -> "Step":
         """Return the step for one key in `VARIABLE`."""
-        field = "sigterm" if key == _SIGTERM else _FIELDS.get(key, key.rpartition(".")[2])
+        field = _FIELDS.get(key, key.rpartition(".")[2])
         if not isinstance(value, str):  # JSON has made a list of a `TypedLine`.
             return cls(field, TypedLine(*value))
         if field == "inherit_env":
@@ -72,8 +72,6 @@ def steps_of(edit: JobEdit) -> dict[str, Step]:
     steps = {FLAGS[field].key: Step(field, value) for field, value in edit.flags.items()}
     if edit.implied_mode:
         steps.setdefault(FLAGS["mode"].key, Step("implied_mode", edit.implied_mode))
-    if edit.sigterm:
-        steps.setdefault(_SIGTERM, Step("sigterm", edit.sigterm))
     return steps | {f"hooks.{event}.inherit_env": Step("inherit_env", (event,)) for event in edit.inherit_env}
 
 
@@ -91,7 +89,7 @@ class Additions(NamedTuple):
     def of(cls, env: Mapping[str, str]) -> "Additions":
         """Return the additions that an environment carries."""
         flags, *rest = json.loads(env.get(VARIABLE) or "[{}]")
-        steps = {key: Step.decoded(key, value) for key, value in flags.items()}
+        steps = {key: Step.decoded(key, value) for key, value in flags.items() if key != _SIGTERM}
         if _GIVEN_SIGTERM in steps:
             steps[_SIGTERM] = steps.pop(_GIVEN_SIGTERM)
         return cls(steps, *rest)
@@ -99,7 +97,7 @@ class Additions(NamedTuple):
     def added_to(self, env: Mapping[str, str]) -> dict[str, str]:
         """Return an environment that carries these additions, and no others."""
         flags = {key: step.encoded() for key, step in self.flags.items()}
-        if _SIGTERM in flags and self.flags[_SIGTERM].field == "signal_to":
+        if _SIGTERM in flags:
             flags[_GIVEN_SIGTERM] = flags.pop(_SIGTERM)
         return {**env, VARIABLE: json.dumps([flags, self.defaults, self.env_file])}
 

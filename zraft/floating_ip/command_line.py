@@ -12,10 +12,10 @@ EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")
 SETTING = "_ZRAFT_COMMAND"
 """The variable in which a node passes the settings of the user's command: `user`, `cwd`, `env`, and how it may end."""
 STOP_SETTING = "_ZRAFT_STOP"
-"""The variable in which a node tells a hook with ``sigterm: main`` how it is stopped, in the form of `SETTING`.
+"""The variable in which a node tells a leader hook how it is stopped, unless that is by ``sigterm: all``.
 
 It is for an address holder that the user's hook starts by itself. Only that address holder gets the stop signal, so it
-must pass the signal on.
+must pass the signal on. The form is that of `SETTING`.
 """
 _PIECE = 100_000
 """The most characters of `SETTING` in one variable. The rest continues in numbered variables.

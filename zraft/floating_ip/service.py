@@ -30,7 +30,7 @@ _TIMEOUT_LINE = "floating-ip: the command timed out; if it needs more time, rais
 
 
 def stop_setting() -> dict[str, Any]:
-    """Return how the keeper stops a hook that has started this program by itself; empty without ``sigterm: main``."""
+    """Return how the keeper stops a hook that has started this program by itself; empty with ``sigterm: all``."""
     setting: dict[str, Any] = json.loads(os.environ.get(STOP_SETTING) or "{}")
     return setting
 
@@ -95,7 +95,7 @@ class Service:
             self._begin_as_child(parent)
         family.follow(pid)
         watches_daemon = self._setting.get("watches_daemon", False)
-        self._tree = ProcessTree(pid, self._stop_signal, self._signal_to, watches_daemon=watches_daemon)
+        self._tree = ProcessTree(pid, self._stop_signal, self._signal_to, self._command, watches_daemon=watches_daemon)
         if timeout_ms and self._setting.get("may_exit"):  # The guard's limit would also end the addresses.
             self._timeout_at = boot_ms() + timeout_ms
 

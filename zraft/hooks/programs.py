@@ -100,7 +100,7 @@ class Program(msgspec.Struct, frozen=True):
     """The floating IPs that a hook holds or removes, and the command behind them; None for any other hook."""
     inherits_env: bool = False
     """Whether the hook gets the node's whole environment."""
-    signal_to: SignalTo = SignalTo.ALL
+    signal_to: SignalTo = SignalTo.GROUP
     """Which of the hook's processes get the stop signal first."""
     stop_signal: int = signal.SIGTERM.value
     restarts_on_success: bool = False
@@ -351,13 +351,10 @@ class RunContext(msgspec.Struct, frozen=True):
     """For `power_off`: the node whose host it turns off."""
 
 
-def run_order(
-    settings: HookSettings, event: str, seq: int, now: RunContext, *, follows: int | None = None, is_shown: bool = False
-) -> RunOrder:
+def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, follows: int | None = None) -> RunOrder:
     """Return the message that tells the guard to run the hook of `event` as run number `seq`.
 
-    `follows` is the number of the `leader` run that this run cleans up after. With `is_shown`, the order is only for
-    display, and keeps the command line as the user has typed it.
+    `follows` is the number of the `leader` run that this run cleans up after.
     """
     assert now.reason in REASONS, f"unknown reason: {now.reason}"
     program = settings.programs[event]
@@ -365,10 +362,6 @@ def run_order(
     argv, env = with_all_variables(
         [*program.argv, event, now.role, settings.node, str(now.term)], _environment(settings, event, seq, now), cwd
     )
-    if program.signal_to is SignalTo.MAIN and not is_shown:
-        from zraft.job.shell_words import without_waiting_shell  # noqa: PLC0415 - nodes start faster without it
-
-        argv = without_waiting_shell(argv)
     order: RunOrder = {
         "kind": "run",
         "seq": seq,
@@ -451,7 +444,7 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
     if now.target:
         own |= dict(zip(TARGET_VARIABLES, (now.target, settings.host_of(now.target)), strict=True))
     passed = base_environment(settings.base_env, inherits=program.inherits_env)
-    if event == "leader" and program.signal_to is SignalTo.MAIN:
+    if event == "leader" and program.signal_to is not SignalTo.ALL:
         passed[STOP_SETTING] = _stop_setting(program, settings.stop_grace_ms)
     if settings.base_env.get(FINDING[0]):  # The node finds its cluster through DNS.
         passed |= {name: settings.base_env[name] for name in FINDING if name in settings.base_env}
@@ -460,7 +453,8 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
 
 def _stop_setting(program: Program, stop_grace_ms: int) -> str:
     """Return the JSON that tells a ``zraft-floating-ip`` in the hook how to stop its command."""
-    setting = {"signals_main": True, "stop_signal": program.stop_signal}
+    receivers = "signals_main" if program.signal_to is SignalTo.MAIN else "signals_group"
+    setting = {receivers: True, "stop_signal": program.stop_signal}
     if stop_grace_ms:
         setting["stop_grace_ms"] = stop_grace_ms
     return json.dumps(setting)

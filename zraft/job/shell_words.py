@@ -14,7 +14,7 @@ from contextlib import suppress
 from itertools import dropwhile, takewhile
 from typing import NamedTuple
 
-from zraft.config.job.definition import Command, Script, ShellLine
+from zraft.config.job.definition import Command, ShellLine
 
 _TOKEN = re.compile(
     r"""(?:[ \t]|\\\n)*+
@@ -56,15 +56,6 @@ _LONG_OPTION = re.compile(r"""(?<![^\s'"])--\w[\w.-]*=""")
 _UNCLEAR_END = re.compile(rf"{_NESTED.pattern}|\\|=\(")
 """What lets a value go on beyond its word: a substitution, a here-document, an escaped quote or an array."""
 HIDDEN = "***"
-_OF_THE_SHELL = """
-    ! . : [ [[ ]] { } alias bg bind break builtin caller case cd chdir command compgen complete compopt continue
-    coproc declare dirs disown do done echo elif else enable esac eval exec exit export false fc fg fi for function
-    getopts hash help history if in jobs kill let local logout mapfile popd printf pushd pwd read readarray readonly
-    return select set shift shopt source suspend test then time times trap true type typeset ulimit umask unalias
-    unset until wait while
-"""
-SHELL_WORDS = frozenset(_OF_THE_SHELL.split())
-"""The builtins and reserved words of dash and bash, either of which may be ``/bin/sh``."""
 
 
 class SimpleCommand(NamedTuple):
@@ -121,22 +112,6 @@ def only_program(line: str) -> tuple[int, str] | None:
     with suppress(ValueError):  # An open quote, which the check of the syntax reports.
         return first.start("word"), _value(first["word"]) or ""
     return None
-
-
-def without_waiting_shell(argv: Sequence[str]) -> list[str]:
-    """Return a command with ``exec`` in its line for ``/bin/sh``, if that line is one program of a known name.
-
-    Without it, dash stays as the program's parent, and would get a signal that is meant for the program.
-    """
-    words = list(argv)
-    command = Script.parse(argv).command
-    if not isinstance(command, ShellLine) or (found := only_program(command.line)) is None:
-        return words
-    at, name = found
-    if name and name not in SHELL_WORDS:
-        # The line is the last word before the shell's parameters.
-        words[-1 - len(command.parameters)] = f"{command.line[:at]}exec {command.line[at:]}"
-    return words
 
 
 def has_bash_redirection(line: str) -> bool:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from zraft.config import Config
 from zraft.config.job.definition import Check, Hook, Job, Mode, mode_of, settings_in
-from zraft.config.job.edit import NONE, JobEdit
+from zraft.config.job.edit import JobEdit
 from zraft.config.job.job_record import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.project_record import find_home
@@ -114,17 +114,6 @@ def different_directories(settings: Config) -> list[str]:
         return []
     places = ", ".join(f"the {hook_name(event)} in {directory}" for event, directory in directories.items())
     return [f"the hooks run in different directories: {places}; if they share files, give them one with --cwd DIR"]
-
-
-def signalled_children(settings: Config, edit: JobEdit) -> list[str]:
-    """Return a note if ``--stop-grace`` is given alone, and the stop signal would also hit a task in a child."""
-    leader = Job.of(settings.hooks).leader
-    gives_stop_grace = edit.stop_grace_s not in (None, NONE)
-    if not gives_stop_grace or edit.signal_to is not None:
-        return []
-    if leader is None or leader.command is None or bundled.is_default(leader) or leader.sigterm == "main":
-        return []
-    return ["the job's child processes get the stop signal too. If they must finish their tasks, add --signal-to main"]
 
 
 def scripts_behind_link(settings: Config) -> list[str]:

@@ -6,13 +6,14 @@ So the tree consists of all descendants of the calling process; see `family`. Ti
 
 import os
 import signal
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from enum import StrEnum, auto
 from math import inf
 from typing import NamedTuple
 
 from zraft.system import family, procfs
 from zraft.system.clock import boot_ms
+from zraft.system.execute import SHELL
 
 LEFT_AFTER_MS = 100.0
 """How long after the command's exit its processes count as left behind. Those of a pipeline exit one by one."""
@@ -29,6 +30,8 @@ STUCK_AFTER_MS = 1_000.0
 """Time from the first SIGKILL until remaining processes are reported."""
 KILL_WALKS_MAX = 8
 """Limit of searches in one round of SIGKILL. A search is repeated while it finds newly forked processes."""
+SHELLS = frozenset({"sh", "dash", "bash", "ash", "zsh", "ksh", "busybox"})
+"""A shell passes no signal on to the program that it waits for, and runs a trap only after that has exited."""
 
 
 class SignalTo(StrEnum):
@@ -36,9 +39,12 @@ class SignalTo(StrEnum):
 
     ALL = auto()
     GROUP = auto()
-    """The command's process group, and the other processes once that is empty."""
+    """The default of a hook: as `MAIN`, but the children of any shell get the signal together with that shell."""
     MAIN = auto()
-    """The command, or the daemons that it has left. Any other process gets the signal once its parent has exited."""
+    """The command, or the daemons that it has left. Any other process gets the signal once its parent has exited.
+
+    If the command is a line for ``/bin/sh``, that shell's children get the signal together with it.
+    """
 
     @classmethod
     def of(cls, order: Mapping[str, object]) -> "SignalTo":
@@ -69,6 +75,7 @@ class ProcessTree:
     """The child `pid`, which has just been forked, and its descendants.
 
     Unless `signal_to` is ``ALL``, some processes get `stop_signal` late, so that a worker can wait for its task.
+    `command` has the words that the child runs.
     With `watches_daemon`, the tree notes a `daemon_crash`. No method waits: call `act` and `reap` at `due_ms` and after
     SIGCHLD.
 
@@ -82,6 +89,7 @@ class ProcessTree:
         pid: int,
         stop_signal: int = signal.SIGTERM,
         signal_to: SignalTo = SignalTo.ALL,
+        command: Sequence[str] = (),
         *,
         watches_daemon: bool = False,
     ) -> None:
@@ -99,13 +107,16 @@ class ProcessTree:
         and ended by a signal or with an error other than `SSH_MASTER_EXIT`. Once this tree has sent a signal, no end
         counts as a crash.
         """
-        self._signal_to = signal_to
+        # Where only the group is known, the programs behind a shell can be reached only through that.
+        self._signal_to = SignalTo.ALL if signal_to is SignalTo.GROUP and family.knows_only_groups() else signal_to
+        self._own_shell = [*command[:3]] if [*command[:2]] == [SHELL, "-c"] else None
+        """The first words of the shell that runs the user's line; None if the command is no such line."""
         self._watches_daemon = watches_daemon and family.can_see_sessions()
         self._is_terminated = False
         self._has_spared_others = False
         """Whether some processes may still have to get the stop signal."""
         self._signalled: set[int] = set()
-        """With `SignalTo.MAIN`: the children that have got the stop signal, and have not been collected yet."""
+        """Unless all get it at once: the processes that have got the stop signal, and were not collected here."""
         self._rounds = KillRounds()
 
     @property
@@ -130,7 +141,7 @@ class ProcessTree:
         """Whether a process that has not got the stop signal yet may become due for it at any moment."""
         if not self._has_spared_others:
             return False
-        if self._signal_to is SignalTo.MAIN and not family.knows_only_groups():
+        if not family.knows_only_groups():
             return not self.is_killed
         return self.exit is not None
 
@@ -151,15 +162,14 @@ class ProcessTree:
     def terminate(self) -> None:
         """Send the stop signal to the processes that get it first. `act` sends it to the others."""
         self._is_terminated = True
-        if self._signal_to is SignalTo.MAIN:
+        if self._signal_to is not SignalTo.ALL:
             self._terminate_main()
             return
         found = family.own_descendants()
         outside = [pid for pid in found if family.group_of(pid) != -self.pid]
         # While a descendant is in the group, the group belongs to the command. One signal reaches all members at once.
         group = [-self.pid] if len(outside) < len(found) else []
-        self._has_spared_others = self._signal_to is SignalTo.GROUP and bool(group)
-        self._signal(group if self._has_spared_others else group + outside)
+        self._signal(group + outside)
 
     def kill_at(self, deadline_ms: float) -> None:
         """Have `act` send SIGKILL from this time on, until no process is left. The earliest deadline applies."""
@@ -173,10 +183,8 @@ class ProcessTree:
         if self.is_gone:
             return []
         stuck = self._rounds.act(now_ms)
-        if self._awaits_others and self._signal_to is SignalTo.MAIN:
+        if self._awaits_others:
             self._terminate_main()
-        elif self._awaits_others:
-            self._terminate_others_after_group()
         return stuck
 
     def reap(self) -> Exit | None:
@@ -221,15 +229,24 @@ class ProcessTree:
             return
         self._has_spared_others = True
         new = [pid for pid in family.own_children() if pid not in self._signalled]
+        for pid in new:  # The list grows during the loop, since a shell may run another one.
+            new += [child for child in self._behind_shell(pid) if child not in self._signalled and child not in new]
         self._signalled.update(new)
         self._signal(new)
 
-    def _terminate_others_after_group(self) -> None:
-        """Send the stop signal to the remaining processes, once the command's group is empty."""
-        found = family.own_descendants()
-        if -self.pid not in map(family.group_of, found):
-            self._has_spared_others = False
-            self._signal(found)
+    def _behind_shell(self, pid: int) -> list[int]:
+        """Return the children of a process if it is a shell that the signal passes through.
+
+        This is asked once, before the shell gets the signal. So the commands of its trap get none.
+        """
+        try:
+            if self._signal_to is SignalTo.MAIN:
+                passes = procfs.arguments(pid)[:3] == self._own_shell
+            else:
+                passes = procfs.executable_name(pid) in SHELLS
+            return procfs.children(pid) if passes else []
+        except (OSError, MemoryError):  # In a shortage, the children get the signal once the shell has exited.
+            return []
 
     def _signal(self, pids: list[int]) -> None:
         for number in (self.stop_signal, signal.SIGCONT):  # A stopped process handles a signal only when it continues.

@@ -27,6 +27,26 @@ def control_groups(pid: int) -> str:
         return ""
 
 
+def executable_name(pid: int) -> str:
+    """Return the name of the file that a process runs, after any link; empty if that cannot be read."""
+    try:
+        path = os.readlink(f"/proc/{pid}/exe")
+    except PermissionError:  # A node without CAP_SYS_PTRACE may still read the words of another user's process.
+        path = "".join(arguments(pid)[:1])
+    except UNREADABLE:
+        return ""
+    return os.path.basename(path.removesuffix(" (deleted)"))  # An upgrade may have replaced the file.
+
+
+def arguments(pid: int) -> list[str]:
+    """Return the program and the arguments of a process; empty if they cannot be read."""
+    try:
+        with open(f"/proc/{pid}/cmdline", "rb") as file:
+            return os.fsdecode(file.read()).split("\0")[:-1]
+    except UNREADABLE:
+        return []
+
+
 def descendants(root: int) -> list[int]:
     """Return all running descendants of process `root`, in any process group or session; parents come first."""
     by_parent: dict[int, list[int]] = defaultdict(list)

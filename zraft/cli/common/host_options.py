@@ -74,8 +74,6 @@ def note_scripts(settings: Config, edit: JobEdit) -> None:
         print_note(line)
     for line in (*start_notes.different_directories(settings), *start_notes.old_project(Path(settings.path), settings)):
         print_note(line)
-    for line in start_notes.signalled_children(settings, edit):
-        print_note(line)
 
 
 def start_lines(settings: Config) -> list[str]:

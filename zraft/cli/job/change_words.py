@@ -33,7 +33,7 @@ _PARTS = {
     "stop_grace_ms": "stop grace",
 }
 """The main parts of a job by their keys. A change of one of them always gets a line."""
-_IMPLIED = ("sigterm", "inherit_env")
+_IMPLIED = ("inherit_env",)
 """Settings that ``-- CMD`` implies. They get no line, because the note on variables says what matters."""
 
 
@@ -90,7 +90,7 @@ def notes(change: Change) -> Iterator[str]:
 def old_grace_notes(change: Change, running: Report) -> Iterator[str]:
     """Yield a note if the job's node, which has the settings `running`, does not know the new stop grace yet."""
     old = reported_job(running)
-    if change.after.hooks.stop_grace_ms in (None, old.stop_grace_ms):
+    if change.after.hooks.stop_grace_ms in (None, old.hooks().planned_grace_ms):
         return
     old_s = (old.hooks().planned_grace_ms or old.grace_ms) / 1_000
     yield f"the current run is still stopped with the old grace of {old_s:g} s; --stop-grace applies from the next run"
@@ -122,8 +122,8 @@ def _line(difference: Difference, change: Change) -> str:
     # In "follower.cwd", the event is "follower" and the setting "cwd". A key of the whole job has no setting.
     event, _, setting = key.partition(".")
     command_key = f"{event}.command"
-    if key == "leader.sigterm" and old == "main" and command_key in change.new:
-        return f"--signal-to {new or 'all'} (was main)"
+    if key == "leader.sigterm" and command_key in change.new:
+        return f"--signal-to {new or 'group'} (was {old or 'group'})"
     is_of_removed_hook = bool(setting) and command_key not in change.new
     if key in ("path", "on_power_off_failure") or setting in _IMPLIED or is_of_removed_hook:
         return ""

@@ -126,7 +126,7 @@ class Hook(Script, frozen=True):
     env: dict[str, str] = {}
     env_file: str | None = None
     inherit_env: bool = False
-    sigterm: str = "all"
+    sigterm: str = "group"
     on_success: str = "fail"
     stop_signal: str = "TERM"
 

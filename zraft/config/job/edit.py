@@ -109,7 +109,6 @@ class JobEdit(msgspec.Struct, frozen=True):
 
     # What ``-- CMD`` is short for; see `with_implied`.
     implied_mode: str | None = None
-    sigterm: str | None = None
     inherit_env: tuple[str, ...] = ()
     """The events whose scripts inherit the node's variables."""
 
@@ -146,7 +145,7 @@ class JobEdit(msgspec.Struct, frozen=True):
         if self.job_line is None:
             return self
         mode = mode_of(Hook(mode=self.mode), is_new_job=True)
-        return replace(self, implied_mode=mode, sigterm="group", inherit_env=tuple(self.new_scripts))
+        return replace(self, implied_mode=mode, inherit_env=tuple(self.new_scripts))
 
     def apply(self, job: Job, rules: Rules = Rules.KEEP, directory: str | None = None) -> Job:
         """Return the job as this edit leaves it. With a `directory`, the scripts that it gives run there."""
@@ -178,8 +177,7 @@ class JobEdit(msgspec.Struct, frozen=True):
             mode = mode or mode_of(new)
             if old is not None and mode != old.mode:
                 new = _reset(new, _MODE_SETTINGS)
-        implied_sigterm = None if new.sigterm == "main" else self.sigterm  # A saved choice beats a default.
-        signals = _given(stop_signal=self.stop_signal, sigterm=self.signal_to or implied_sigterm)
+        signals = _given(stop_signal=self.stop_signal, sigterm=self.signal_to)
         # The configuration has the mode as plain text, and not as a `Mode`.
         return replace(new, **_given(mode=mode and str(mode), on_success=self.on_success), **signals)
 

@@ -179,8 +179,8 @@ storage:
 #     env_file: /etc/app.env                # up to 64 KiB more, as KEY=VALUE lines; env wins. Read at the node's start,
 #                                           # and by zraft job restart
 #     inherit_env: true                     # first the node's whole environment, without ZRAFT_*; default: false
-#     sigterm: group                        # signal its process group first, and its other descendants once that is
-#                                           # empty; main: each process only after its parent's exit; default: all, at once
+#     sigterm: all                          # signal all its processes at once. The default, group, signals each after its
+#                                           # parent's exit, and passes through shells; main: not through your own shells
 #     stop_signal: QUIT                     # the signal that asks it to end; default: TERM
 #
 # In a variable, write the map as YAML in one line: ZRAFT_HOOKS_LEADER='{run: /srv/lead, mode: service}'.

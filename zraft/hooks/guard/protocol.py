@@ -18,9 +18,9 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
          order without ZRAFT_REASON, for the cleanup that the guard starts by itself when the deadline passes or the
          node dies. These may be left out: `retries`, whether this run is repeated if it fails, so that a lease waits
          for the retries of its cleanup; `is_service`, whether the exit of the hook ends its other processes, unless
-         it exits with 0 before `daemon_within_ms`; `signals_group`, whether processes outside its process group are
-         signalled only once that is empty; `signals_main`, whether a process is signalled only once its parent has
-         exited; `stop_signal`, the number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with
+         it exits with 0 before `daemon_within_ms`; `signals_main`, whether a process is signalled only once its parent
+         has exited; `signals_group`, the same, except that the signal passes through all shells;
+         `stop_signal`, the number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with
          an error soon ends the other processes; and `watches_daemon` and `names_programs`, which ask for the fields
          `daemon_crash` and `programs` in reports. With `needs_clean_stop`, the lease of a ``leader`` run is released
          only after a cleanup has succeeded, and the peers get signs of life meanwhile. A cleanup with that

@@ -77,7 +77,9 @@ class Run:
         spawned = spawn(order)
         stop_signal = order.get("stop_signal", signal.SIGTERM)
         watches_daemon = order.get("watches_daemon", False)
-        self._tree = ProcessTree(spawned.pid, stop_signal, SignalTo.of(order), watches_daemon=watches_daemon)
+        self._tree = ProcessTree(
+            spawned.pid, stop_signal, SignalTo.of(order), order["argv"], watches_daemon=watches_daemon
+        )
         self._timeout_at = None if order["timeout_ms"] is None else self._tree.started_ms + order["timeout_ms"]
         self._start_pipe: int | None = spawned.failure
         """The pipe for an exec error; open until it is known whether the hook could be started."""
