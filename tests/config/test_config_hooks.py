@@ -94,7 +94,7 @@ def test_map_in_variable_replaces_whole_program(load, tmp_path, monkeypatch):
         ("{run: l, cwd: ''}", "FILE:1: hooks.leader.cwd: must be text or null, not ''"),
         ("[l]", "FILE:1: hooks.leader: must be a path, a map with run: and more, or null, not a list"),
         ("l, stop: {run: s, mode: any}", "FILE:1: hooks.stop.mode: is only for hooks.leader; remove it"),
-        ("l, follower: {run: s, on_failure: step_down}", "FILE:1: hooks.follower.on_failure: must be retry or ignore, not 'step_down'"),
+        ("l, follower: {run: s, on_failure: step_down}", "FILE:1: hooks.follower.on_failure: must be block, retry or ignore, not 'step_down'"),
         ("l, stop: {run: s, on_failure: retry}", "FILE:1: hooks.stop.on_failure: is only for hooks.leader, hooks.follower, hooks.leader_changed; remove it"),
         ("l, check: {run: c, mode: any}", "FILE:1: hooks.check.mode: no such key; correct or remove it"),
         ("l, check: {run: c, rise: 0}", "FILE:1: hooks.check.rise: must be a whole number from 1 to 10000000, not 0"),

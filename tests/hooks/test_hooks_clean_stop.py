@@ -1,4 +1,4 @@
-"""On a node with a power-off hook, the guard releases a lease only after a cleanup has succeeded."""
+"""If the follower hook blocks, the guard releases a lease only after a cleanup has succeeded."""
 
 import pytest
 

@@ -13,7 +13,6 @@ from zraft.hooks.guard.run_queue import (
     End,
     PutOff,
     RunEnd,
-    RunQueue,
 )
 
 
@@ -223,7 +222,7 @@ def test_ignored_failure_of_a_cleanup_releases_the_lease(led: Guard) -> None:
     assert led.released == [2]
 
 
-@pytest.mark.parametrize("end", [RunQueue.orphan, lambda queue: queue.stop(1_000)])
+@pytest.mark.parametrize("end", [lambda queue: queue.orphan(1_000), lambda queue: queue.stop(1_000)])
 def test_guard_without_its_node_repeats_a_failed_cleanup(led: Guard, end: Any) -> None:
     fail_cleanup(led)
     led.turn(1_000)

@@ -22,20 +22,33 @@ def load(place: Path, hooks: str, **env: str) -> config.Config:
 
 
 @pytest.mark.parametrize(
-    ("hooks", "lasting"),
+    ("hooks", "blocks", "spares_daemon", "lasting", "handover_ms"),
     [
-        ("leader: /a, follower: /b", None),
-        ("leader: {run: /a}, stop: /b", None),
-        ("leader: {run: /a, mode: any}, follower: /b", False),
-        ("leader: {run: /a, mode: service}, follower: /b", False),
-        ("leader: /a", False),
-        ("leader: /a, follower: follower.sh", False),
-        ("leader: leader.sh, follower: /b", False),
+        ("leader: /a, follower: /b", True, True, True, 72_000),
+        ("leader: {run: /a, mode: any}, follower: /b", True, True, True, 72_000),
+        ("leader: {run: /a, mode: oneshot}, follower: {run: /b, on_failure: block}", True, True, True, 72_000),
+        ("leader: {run: /a, mode: service}, follower: /b", True, False, True, 72_000),
+        ("leader: {run: /a}, stop: /b", False, False, None, 72_000),
+        ("leader: /a, follower: {run: /b, on_failure: retry}", False, False, None, 6_500),
+        ("leader: {run: /a, mode: service}, follower: {run: /b, on_failure: ignore}", False, False, False, 6_500),
+        ("leader: {run: /a, mode: oneshot}, follower: {run: /b, on_failure: ignore}", False, False, True, 72_000),
+        ("leader: /a, follower: {run: /b, on_failure: retry}, power_off: /c", True, True, True, 72_000),
+        ("leader: /a", False, False, False, 6_500),
+        ("leader: /a, follower: follower.sh", False, False, False, 6_500),
+        ("leader: leader.sh, follower: /b", False, False, False, 6_500),
     ],
 )
-def test_only_a_pair_of_the_user_without_a_mode_takes_turns(hooks: str, lasting: bool | None) -> None:
+def test_follower_hook_of_the_user_blocks_unless_it_opts_out(hooks, blocks, spares_daemon, lasting, handover_ms):
     settings = hook_settings(load(bundled.DIRECTORY, hooks), "n1", {})
-    assert (settings.lasting, settings.handover_ms) == (lasting, 6_500)
+    assert (settings.needs_clean_stop, settings.spares_daemon("follower")) == (blocks, spares_daemon)
+    assert (settings.lasting, settings.handover_ms) == (lasting, handover_ms)
+
+
+@pytest.mark.parametrize(
+    ("follower", "blocks"), [("", True), (", follower: /c", True), (", follower: {run: /c, on_failure: retry}", False)]
+)
+def test_stop_hook_counts_as_the_follower_hook(follower, blocks):
+    assert hook_settings(load(bundled.DIRECTORY, f"leader: /a, stop: /b{follower}"), "n1", {}).blocks("stop") is blocks
 
 
 def test_default_script_with_a_new_command_is_the_users(tmp_path: Path) -> None:

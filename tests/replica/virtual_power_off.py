@@ -19,8 +19,9 @@ HOOK = {"power_off": Program(("/off",), 20_000)}
 class Hosts(VirtualCluster):
     """n1 runs the service."""
 
-    def __init__(self, count=3, *, blocks=True, without_hook=()):
+    def __init__(self, count=3, *, blocks=True, without_hook=(), pair=PAIR):
         super().__init__(count, office=True)
+        self.pair = pair
         standbys = self.ids[1:]
         self.checks = dict.fromkeys(standbys, CheckResult(failure="exit code 1", is_required=True))
         for id in self.ids:
@@ -32,7 +33,7 @@ class Hosts(VirtualCluster):
         for id in standbys:
             self[id].set_check()
         self.run(1_000)
-        self.lease_wait_ms = waits_ms(self["n2"].scheduler.settings)
+        self.lease_wait_ms = waits_ms(self["n1"].scheduler.settings)
 
     def boot(self, id, *, has_hook=True, failing=(), slow=(), runs=NO_RUNS):
         def prepare():
@@ -41,7 +42,7 @@ class Hosts(VirtualCluster):
             guard.slow = ("power_off", *slow)
             guard.reports_starts = True
 
-        self.programs = PAIR | HOOK if has_hook else PAIR
+        self.programs = self.pair | HOOK if has_hook else self.pair
         self[id].start(prepare, runs)
 
     def orders(self, event):

@@ -27,7 +27,7 @@ from zraft.node.disk.digest_child import ForkedDigester
 from zraft.node.disk.disk_thread import DiskThread
 from zraft.node.disk.export_child import ForkedExport
 from zraft.node.health import Health
-from zraft.node.hooks import HostChecks, Scripts, new_scheduler, previous_runs, publish_late
+from zraft.node.hooks import HostChecks, Scripts, new_scheduler, previous_runs, take_over
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.network.connections import Connections
 from zraft.node.reporting import debug_log, log_sinks, service_manager
@@ -140,7 +140,7 @@ def build(
     # The replica.
     earlier_runs = previous_runs(config, node, event_file)
     scheduler = new_scheduler(config, node, peers.clients, earlier_runs, recovered.hard_state.term)
-    publish_late(earlier_runs.late, scheduler.settings, publisher)
+    take_over(earlier_runs, scheduler.settings, publisher, guard)
     host_loss = host_losses.host_loss(scheduler.settings, election.timeout_upper_ms)
     health = Health(
         config=config,

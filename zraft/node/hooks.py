@@ -2,6 +2,7 @@
 
 import math
 import os
+import signal
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -23,7 +24,7 @@ from zraft.hooks.deciding.previous_runs import (
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.hooks.programs import HookSettings, hook_settings
-from zraft.hooks.running.guard_reports import Failed, GuardReport, Started
+from zraft.hooks.running.guard_reports import Failed, GuardReport, Started, Strays
 from zraft.job.checking.job_shell import node_warnings
 from zraft.node import bootstrap
 from zraft.node.boot_record import rebooted_term
@@ -31,6 +32,7 @@ from zraft.node.reporting import log_sinks
 from zraft.node.reporting.event_file import EventFile
 from zraft.raft.types import NodeId, Term
 from zraft.replica import log_text
+from zraft.replica.environment import Guard
 from zraft.replica.replica import Replica
 from zraft.system.links import left_releases
 from zraft.wire.event_types import HookEvent, HookState
@@ -89,6 +91,18 @@ def previous_runs(config: Config, node_id: NodeId, event_file: EventFile) -> Pre
     """Return what earlier processes of this node have recorded about their hook runs."""
     has_cleanup = any(config.hooks.program(event) for event in CLEANERS)
     return read_previous_runs(event_file.hooks, config.data_directory(node_id), has_cleanup=has_cleanup)
+
+
+def take_over(past: PreviousRuns, settings: HookSettings, publisher: Publisher, guard: Guard) -> None:
+    """Publish what the previous guard did alone, and have the new one end what may be left of the last job."""
+    publish_late(past.late, settings, publisher)
+    if past.may_have_strays:
+        leader = settings.programs.get("leader")
+        ending = {
+            "stop_signal": signal.SIGTERM if leader is None else leader.stop_signal,
+            "grace_ms": settings.grace_ms,
+        }
+        guard.tell({"kind": "strays", **ending, "after_cleanup": settings.spares_daemon("follower")})
 
 
 def publish_late(reports: Iterable[LateReport], settings: HookSettings, publisher: Publisher) -> None:
@@ -215,7 +229,9 @@ class Scripts(msgspec.Struct):
             # A guard runs hooks only while it holds the node's lock, so the previous one has finished.
             self._previous_guard_may_run = False
             self._publish_late_reports()
-        if (event := self.replica.guard_reported(report)) is not None:
+        if isinstance(report, Strays):
+            logger.warning("{}", report.text)
+        elif (event := self.replica.guard_reported(report)) is not None:
             log_sinks.echo_output(event)
             if event.state == HookState.STARTED:
                 self._running[event.seq] = event

@@ -3,10 +3,19 @@
 import os
 from collections import defaultdict
 from contextlib import suppress
+from typing import NamedTuple
 
 _CHILD_OF_INIT = 1
 UNREADABLE = (FileNotFoundError, NotADirectoryError, ProcessLookupError, PermissionError)
 """The process has ended or is hidden, or there is no ``/proc``."""
+
+
+class Process(NamedTuple):
+    """A running process."""
+
+    parent: int
+    started: int
+    """In clock ticks since the boot. With the pid, this names one process."""
 
 
 def is_mounted() -> bool:
@@ -61,6 +70,26 @@ def descendants(root: int) -> list[int]:
         if hides:
             found += {*listed_children(pid)} - {*found}
     return found[1:]  # Without the root.
+
+
+def processes() -> dict[int, Process]:
+    """Return the processes by their pids, without those that have exited and wait for their parent."""
+    found = {}
+    for name in os.listdir("/proc") if is_mounted() else ():
+        with suppress(*UNREADABLE):
+            # The fields are the state, the parent, the number of threads and the start; see proc_pid_stat(5).
+            if name.isdigit() and ((fields := stat_fields(int(name)))[0], fields[17]) != (b"Z", b"1"):
+                found[int(name)] = Process(int(fields[1]), int(fields[19]))
+    return found
+
+
+def variables(pid: int) -> list[bytes]:
+    """Return the variables with which a process was started, as ``NAME=value``; none if they cannot be read."""
+    try:
+        with open(f"/proc/{pid}/environ", "rb") as file:
+            return file.read().split(b"\0")
+    except UNREADABLE:
+        return []
 
 
 def children(parent: int) -> list[int]:

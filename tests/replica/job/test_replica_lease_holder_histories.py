@@ -4,13 +4,18 @@ import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.hooks.deciding.previous_runs import PreviousRuns
+from zraft.hooks.deciding.restart_policy import OnFailure
+from zraft.hooks.programs import Program
 from zraft.raft.types import Role
 from zraft.wire.requests import HooksPause, Outcome, TransferRequest
 from zraft.wire.script_lease import Notice
 
 
 def started() -> tuple[VirtualCluster, VirtualNode]:
-    cluster = VirtualCluster(office=True).start()
+    """Return a cluster whose follower hook does not block, so that only notices and time end a lease."""
+    cluster = VirtualCluster(office=True)
+    cluster.programs["follower"] = Program(("/follower",), 10, on_failure=OnFailure.RETRY)
+    cluster.start()
     return cluster, cluster.settled()
 
 

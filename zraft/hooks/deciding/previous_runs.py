@@ -125,6 +125,8 @@ class PreviousRuns(NamedTuple):
     """The `hook` events of the event file."""
     unreadable: int = 0
     """How many records could not be decoded."""
+    may_have_strays: bool = False
+    """No keeper has reported the end of the last leader hook, so processes of it may be left."""
 
 
 class _Run(NamedTuple):
@@ -170,6 +172,7 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
         late=tuple(report for report in late if report.is_readable),
         recorded=tuple(run.event for run in by_node if run.event is not _UNREADABLE),
         unreadable=sum(run.event is _UNREADABLE for run in runs),
+        may_have_strays=_is_unended(runs),
     )
 
 
@@ -270,6 +273,16 @@ def _is_interrupted(runs: list[_Run]) -> bool:
         elif run.event in CLEANERS and run.is_over and run.reason != ExitReason.GUARD_DIED:
             last_cleanup = max(last_cleanup, place)
     return last_leader_run > last_cleanup
+
+
+def _is_unended(runs: list[_Run]) -> bool:
+    """Return whether the last event of the leader hook is its start, or the death of its guard."""
+    boot_order = _boot_order(runs)
+    of_job = [run for run in runs if run.event.event == "leader" and run.event.state not in _NEVER_RAN]
+    if not of_job:
+        return False
+    last = max(reversed(of_job), key=lambda run: (boot_order[run.boot_id], run.event.seq)).event
+    return not last.is_over or last.reason == ExitReason.GUARD_DIED or last is _UNREADABLE
 
 
 def _debts(runs: list[_Run]) -> tuple[Debt, ...]:

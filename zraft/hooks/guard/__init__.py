@@ -14,6 +14,6 @@ Read in this order:
 6. `keeper` and `run`: the program of a keeper, and the hook that it runs. `output` limits what that prints.
 7. `spawn` and `children`: how processes are started and watched. `zraft.system.process_tree` ends them.
 8. `reports`, `lock` and `notices`: reports to the node, the lock between two guards, and notices to the peers.
-   `held_lines` keeps the output of hooks whose node has died.
+   `held_lines` keeps the output of hooks whose node has died. `strays` ends what a killed keeper has left.
 9. `command`: the program that guards a ``-- CMD`` of the command line.
 """

@@ -32,6 +32,7 @@ from zraft.hooks.guard.run_queue import (
     TellFailure,
 )
 from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.strays import MARK, Strays, mark_of
 from zraft.system import family, procfs
 from zraft.system.clock import boot_ms
 from zraft.system.links import SNAPSHOT
@@ -41,6 +42,7 @@ KEEPER_DELAY_MS = 200.0
 Most runs start while leadership changes, and clients wait for that; other work must not compete for the processors."""
 KEEPER_RETRY_MS = 1_000.0
 """Delay after a keeper could not be started."""
+STRAYS_LOOK_MS = 100.0
 LOCK_RETRY_MS = 20.0
 """How often to try to take a lock that another guard holds."""
 
@@ -90,9 +92,26 @@ class Executor:
         self._next_keeper_at = 0.0
         """When to start the keeper process for the next run, if there is none yet."""
         self._retry_at: float | None = None
-        """When to try to take the lock again."""
+        """When to try to take the lock again, or to look for strays."""
         self._lock_missed = False
         """The node was told that another guard holds the lock."""
+        self._mark = mark_of(lock)
+        self._strays: Strays | None = None
+        """What may be left of the job of an earlier guard; None once nothing is."""
+        self._spares_strays = False
+        """Whether they get their signal only after the first cleanup."""
+
+    def expect_strays(self, stop_signal: int, grace_ms: int, *, after_cleanup: bool) -> None:
+        """End what is left of an earlier guard's job before the first hook starts, or before the first cleanup ends."""
+        self._spares_strays = after_cleanup
+        self._strays = Strays(
+            self._mark, stop_signal, grace_ms, lambda text: self._reporter.put({"kind": "strays", "text": text})
+        )
+
+    @property
+    def stopping_term(self) -> int | None:
+        """The term for a sign of life, as `RunQueue.stopping_term`. It is 0 while strays are being ended."""
+        return 0 if self._strays is not None and self._strays.may_run else self._queue.stopping_term
 
     @property
     def runs(self) -> list[ActiveRun]:
@@ -122,9 +141,11 @@ class Executor:
             self._queue.parked_ended(self._parked.outcome(), boot_ms())
             self.carry_out()
         if self.run is not None and not self._is_end_told and self.run.over(self._spared_by(self.run)):
-            self._is_end_told = True
-            self._queue.ended(self.run.outcome(), boot_ms())
-            self.carry_out()
+            self._spares_strays &= self.run.event not in CLEANERS
+            if self._may_go_on(now_ms):
+                self._is_end_told = True
+                self._queue.ended(self.run.outcome(), boot_ms())
+                self.carry_out()
         self._look_at_survivors()
 
     def note_launch(self) -> None:
@@ -149,7 +170,8 @@ class Executor:
 
     def start_next(self, now_ms: float) -> None:
         """Start the next run if none is active."""
-        if self._queue.active is None and not self._queue.idle and self._has_lock(now_ms):
+        has_work = not self._queue.idle or self._strays is not None
+        if self._queue.active is None and has_work and self._has_lock(now_ms) and self._may_go_on(now_ms):
             self._queue.start_next(now_ms)
         self.carry_out()
 
@@ -195,6 +217,16 @@ class Executor:
         if not self.runs:
             family.forget_groups()
 
+    def _may_go_on(self, now_ms: float) -> bool:
+        """End the strays, unless they are spared; return False while some are left. The lock must be held."""
+        if self._strays is None or self._spares_strays:
+            return True
+        if self._strays.end(now_ms):
+            self._strays = None
+            return True
+        self._retry_at = now_ms + STRAYS_LOOK_MS
+        return False
+
     def _has_lock(self, now_ms: float) -> bool:
         """Take the lock if it is free. Otherwise report this once, and try again soon."""
         if self._lock.take():
@@ -223,6 +255,8 @@ class Executor:
             self._queue.ended(RunEnd(has_failed=True, lacked=reason), boot_ms())
             return
         order = self.with_links(order)
+        if order["event"] == "leader":
+            order = {**order, "env": order["env"] | {MARK: self._mark}}
         self._is_end_told = False
         self.run = ActiveRun(order=order, keeper=keeper, nice=self._nice, reporter=self._reporter, poll=self._poll)
 

@@ -11,7 +11,7 @@ advance.
   carried out. The exception is a cleanup that blocks: it runs first if the leader hook has exited with 0, and what that
   hook has left is ended afterwards.
 - Before the first hook, the guard takes the lock of the node. Another guard holds it while any process of
-  its hooks is left.
+  its hooks is left. If that guard was killed with its keeper, this one ends what they have left (`strays`).
 - A script lease (`script_lease`) ends when its deadline passes, and its hook is ended. A renewal that is read after
   the deadline is too late.
 - When nothing is left of the hook of a lease, the guard sends the secret of the lease to the node and to its peers
@@ -188,7 +188,7 @@ class Guard:
             boot_ms() + NODE_LOOK_MS if polls_for_node_exit else None,
         ]
         moments.append(None if self._watchdog is None else self._watchdog.due_ms)
-        if self._notices is not None and self._queue.stopping_term is not None:
+        if self._notices is not None and self._executor.stopping_term is not None:
             moments.append(self._notices.sign_of_life_ms)
         due_ms = min((moment for moment in moments if moment is not None), default=None)
         self._timer.set(due_ms)
@@ -246,7 +246,7 @@ class Guard:
             self._notices.act(now_ms)
         self._executor.release(now_ms)
         self._executor.start_next(now_ms)
-        if self._notices is not None and (term := self._queue.stopping_term) is not None:
+        if self._notices is not None and (term := self._executor.stopping_term) is not None:
             self._notices.give_sign_of_life(term, now_ms)
         self._reporter.write_journal()
         self._executor.prepare_keeper(now_ms)
@@ -299,6 +299,8 @@ class Guard:
             self._queue.end_leader("end")
         elif kind == "finish":
             self._queue.finish(order["seq"], order["grace_ms"])
+        elif kind == "strays":
+            self._executor.expect_strays(order["stop_signal"], order["grace_ms"], after_cleanup=order["after_cleanup"])
         elif kind == "secret":
             self._secret = order["keys"]
         elif kind == "peers":

@@ -34,6 +34,8 @@ finish   seq, grace_ms: send that ``leader`` run its stop signal, and SIGKILL af
          open. Any other end of the run moves SIGKILL forward to the run's own grace period, without a second signal.
          So does another `finish` whose `grace_ms` is null, which the node sends after a fault. With 0, the node kills
          a run of any event
+strays   stop_signal, grace_ms, after_cleanup: end what is left of the job of an earlier guard, before the first hook,
+         or when the first cleanup has exited
 ping     n
 watch    limit_ms: from now on, kill the node if it sends no order for so long; 0 ends that, and so does `stop`
 stop     no fields: as `end`; then let other hooks finish, start the waiting run, and exit. A second `stop` ends all
@@ -50,6 +52,7 @@ ready     pid, locked, nice: of the guard; whether its memory is locked, and its
 pong      n: of the ping
 renewed   n, late_ms: of the order; the longest delay of the guard's timer since the last such report
 waiting   what: the reason why no hook can start yet
+strays    text: what the guard does about the processes of that order
 started   seq, pid, links, at_ms: of the hook; the pid is also its process group and session. `links` is the
           snapshot of `zraft.system.links` that the run follows, if its variables have asked for one or given one
 output    seq, stream, line, cut, holder, at_ms: a line of ``stdout`` or ``stderr``, and how many bytes were cut off
@@ -58,12 +61,13 @@ dropped   seq, lines, at_ms: so many lines of output were dropped at this point
 exited    seq, exit_code, signal, duration_ms, left, programs, at_ms: the hook has exited, but these of its
           processes are left. `programs` has the names of the topmost ones; if those change, the report is repeated
 stuck     seq, pids, at_ms: processes of the hook that SIGKILL has not ended yet; `ended` waits for them
-ended     seq, exit_code, signal, duration_ms, reason, late_ms, cut_short, daemon_crash, at_ms: no process of the
-          hook is left. Exit code or signal is null, or both if unknown. `reason` is exit, or why the hook was
-          killed: end, replaced, timeout, deadline, stop, node_died, keeper_died, finish, fault. `late_ms`: how long
-          after its deadline it was ended. `cut_short` is present only if another reason has replaced finish, and
-          `daemon_crash` only if the hook's daemon has crashed: it is the exit code, or the negative signal. Two more
-          are present only if true: `needed_sigkill`, and `ended_leftovers` for such a timeout with `exit_code_stands`
+ended     seq, exit_code, signal, duration_ms, reason, late_ms, cut_short, needed_sigkill, ended_leftovers,
+          daemon_crash, at_ms: no process of the hook is left. Exit code or signal is null, or both if unknown. `reason`
+          is exit, or why the hook was killed: end, replaced, timeout, deadline, stop, node_died, keeper_died, finish,
+          fault. `late_ms`: how long after its deadline it was ended. `cut_short` is present only if another reason has
+          replaced finish, and `daemon_crash` only if the hook's daemon has crashed: it is the exit code, or the
+          negative signal. Two more are present only if true: `needed_sigkill`, and `ended_leftovers` for such a timeout
+          with `exit_code_stands`
 skipped   seq, reason, at_ms: the run was never started: newer, end, deadline, stop, or done (by the guard itself)
 failed    seq, exit_code, reason, at_ms: the hook could not be started. Exit code 127: not found; 126: not
           executable; null: neither
@@ -366,6 +370,7 @@ ORDERS: Kinds = {
     "renew": {"seq": _is_integer, "n": _is_integer, "deadline_ms": _is_integer_or_null, "order": _is_texts},
     "end": {},
     "finish": {"seq": _is_integer, "grace_ms": _is_integer_or_null},
+    "strays": {"stop_signal": _is_integer, "grace_ms": _is_integer, "after_cleanup": _is_flag},
     "ping": {"n": _is_integer},
     "watch": {"limit_ms": _is_integer},
     "stop": {},
@@ -383,6 +388,7 @@ ORDERS: Kinds = {
 REPORTS: Kinds = {
     "ready": {"pid": _is_integer, "locked": _is_flag, "nice": _is_nice},
     "pong": {"n": _is_integer},
+    "strays": {"text": _is_line},
     "renewed": {"n": _is_integer, "late_ms": _is_integer},
     "waiting": {"what": _is_line},
     **{kind: {**_RUN_REPORTS[kind], "at_ms": _is_integer} for kind in _RUN_REPORTS},

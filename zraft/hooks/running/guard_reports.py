@@ -46,6 +46,12 @@ class Waiting(msgspec.Struct, frozen=True):
     """The reason."""
 
 
+class Strays(msgspec.Struct, frozen=True):
+    """The guard ends processes that the job of an earlier guard has left."""
+
+    text: str
+
+
 class Rejected(msgspec.Struct, frozen=True):
     """An order was invalid, and was ignored."""
 
@@ -174,10 +180,10 @@ class Skipped(RunReport, frozen=True, kw_only=True):
     """``newer``, ``end``, ``deadline``, ``stop``, or ``done`` if the guard has done its work by itself."""
 
 
-GuardReport = Ready | Pong | Renewed | Waiting | Rejected | Released | RunReport
+GuardReport = Ready | Pong | Renewed | Waiting | Strays | Rejected | Released | RunReport
 _TYPES: dict[str, type[GuardReport]] = {
     each.__name__.lower(): each
-    for each in (Ready, Pong, Renewed, Waiting, Rejected, Released)
+    for each in (Ready, Pong, Renewed, Waiting, Strays, Rejected, Released)
     + (Started, Output, Dropped, Stuck, Exited, Ended, Failed, Skipped)
 }
 

@@ -1,0 +1,185 @@
+"""Without a power-off hook: what the next leader waits for, and what ends that wait. In virtual time."""
+
+import pytest
+
+from tests.replica.virtual_power_off import Hosts
+from zraft.hooks.deciding.restart_policy import OnFailure
+from zraft.hooks.programs import Program
+from zraft.wire.event_types import JobChange
+from zraft.wire.power_off import HolderState
+from zraft.wire.requests import AssumeStopped, DrainRequest, HooksPause, MembershipChange, Outcome
+from zraft.wire.script_lease import NO_SECRET, Notice
+
+LONG_MS = 40_000
+"""More than three lease waits."""
+RETRY_MS = 120_000
+
+
+def cluster(count=3, on_failure=OnFailure.BLOCK):
+    pair = {"leader": Program(("/start",)), "follower": Program(("/stop",), 5_000, on_failure=on_failure)}
+    return Hosts(count, without_hook=[f"n{number + 1}" for number in range(count)], pair=pair)
+
+
+@pytest.fixture
+def hosts():
+    return cluster()
+
+
+def drain(hosts):
+    assert hosts.call(hosts.led(), DrainRequest(0, "n1", True)).outcome == Outcome.DONE
+    return hosts.led(other_than="n1")
+
+
+def blocked(hosts):
+    """Let the follower hook of n1 fail at a handover; return the next leader."""
+    hosts["n1"].guard.failing = ("follower",)
+    leader = drain(hosts)
+    hosts.run(LONG_MS)
+    assert hosts.starts == ["n1"]
+    return leader
+
+
+def test_slow_stop_is_awaited_as_long_as_its_host_answers(hosts):
+    hosts["n1"].guard.slow = ("follower",)
+    leader = drain(hosts)
+    hosts.run(LONG_MS)
+    assert (hosts.starts, hosts.view().state) == (["n1"], HolderState.STOPPING)
+    hosts.end_script(hosts["n1"], 0)
+    hosts.until_started(leader)
+
+
+def test_failed_stop_blocks_until_a_retry_succeeds(hosts):
+    leader = blocked(hosts)
+    assert (hosts.view().state, hosts.view().failure) == (HolderState.STOP_FAILED, "exit code 1")
+    hosts["n1"].guard.failing = ()
+    hosts.until_started(leader, RETRY_MS)
+
+
+@pytest.mark.parametrize("on_failure", [OnFailure.RETRY, OnFailure.IGNORE])
+def test_hook_that_opts_out_blocks_nothing(on_failure):
+    hosts = cluster(on_failure=on_failure)
+    hosts["n1"].guard.failing = ("follower",)
+    hosts.until_started(drain(hosts), 3_000)
+
+
+def test_silent_host_is_waited_for_as_long_as_its_stop_may_take(hosts):
+    leader = hosts.lose("n1")
+    elected_at = hosts.now
+    hosts.run(2_000)
+    assert hosts.view().state == HolderState.SILENT
+    assert hosts.view().starts_in_ms == pytest.approx(hosts.lease_wait_ms - 2_000, abs=200)
+    hosts.until_started(leader, LONG_MS)
+    assert hosts.now - elected_at == pytest.approx(hosts.lease_wait_ms, abs=200)
+    assert hosts.lease_wait_ms > 5_000
+
+
+def test_wait_counts_from_the_last_sign_of_life(hosts):
+    term = hosts["n1"].term
+    leader = hosts.lose("n1")
+    hosts.run(4_000)
+    hosts.sign_of_life("n1", term)
+    hosts.run(hosts.lease_wait_ms - 200)
+    assert hosts.starts == ["n1"]
+    hosts.until_started(leader)
+
+
+def test_failure_outlasts_the_silence_of_its_host_and_ends_with_a_success_there(hosts):
+    leader = blocked(hosts)
+    hosts["n1"].kill()
+    hosts.run(LONG_MS)
+    assert (hosts.starts, hosts.view().state, hosts.view().starts_in_ms) == (["n1"], HolderState.SILENT, None)
+    hosts.boot("n1", has_hook=False, failing=("follower",))
+    hosts.run(LONG_MS)
+    assert hosts.starts == []
+    hosts["n1"].guard.failing = ()
+    hosts.until_started(leader, RETRY_MS)
+
+
+@pytest.mark.parametrize(("terms_ago", "blocks"), [(0, True), (-1, False)])
+def test_guard_tells_of_a_failure_at_a_shutdown_before_the_election(hosts, terms_ago, blocks):
+    term = hosts["n1"].term - terms_ago
+    hosts["n1"].kill()
+    for node in hosts.running:
+        node.hear("n1", Notice(term, NO_SECRET, (), "exit code 1"))
+    hosts.run(LONG_MS)
+    assert (hosts.starts == ["n1"]) is blocks
+
+
+@pytest.mark.parametrize(("terms_ago", "starts"), [(0, True), (1, False)])
+def test_after_a_reboot_the_hook_is_awaited_once_and_may_fail(hosts, terms_ago, starts):
+    term = hosts["n1"].term
+    leader = blocked(hosts)
+    hosts["n1"].kill()
+    hosts.options["n1"]["hooks"]["rebooted_term"] = term - terms_ago
+    hosts.boot("n1", has_hook=False, slow=("follower",))
+    hosts.run(LONG_MS)
+    assert hosts.starts == []
+    hosts["n1"].guard.failing = ("follower",)
+    hosts.end_script(hosts["n1"], 1)
+    hosts.run(500)
+    assert (hosts.starts == [leader.id]) is starts
+
+
+def test_rebooted_node_of_a_cluster_of_one_starts_although_its_hook_fails():
+    hosts = cluster(1)
+    term = hosts["n1"].term
+    hosts["n1"].kill()
+    hosts.boot("n1", has_hook=False, failing=("follower",))
+    hosts.run(LONG_MS)
+    assert hosts.starts == []
+    hosts["n1"].kill()
+    hosts.options["n1"]["hooks"]["rebooted_term"] = term
+    hosts.boot("n1", has_hook=False, failing=("follower",))
+    hosts.until_started(hosts["n1"], 3_000)
+
+
+def test_holder_that_returns_with_a_hook_that_opts_out_ends_the_block(hosts):
+    leader = blocked(hosts)
+    hosts["n1"].kill()
+    hosts.pair = hosts.pair | {"follower": Program(("/stop",), 5_000, on_failure=OnFailure.IGNORE)}
+    hosts.boot("n1", has_hook=False, failing=("follower",))
+    hosts.until_started(leader, LONG_MS)
+
+
+def test_after_a_removal_the_lease_only_has_to_expire(hosts):
+    leader = blocked(hosts)
+    hosts["n1"].kill()
+    assert hosts.call(leader, MembershipChange(0, remove=("n1",))).outcome == Outcome.DONE
+    hosts.until_started(leader, LONG_MS)
+
+
+def test_operator_ends_a_block_by_the_name_of_the_awaited_node(hosts):
+    term = hosts["n1"].term
+    leader = blocked(hosts)
+    refusal = hosts.call(leader, AssumeStopped(0, leader.id))
+    assert (refusal.outcome, refusal.message) == (Outcome.INVALID, f"the job waits for n1, and not for {leader.id}")
+    assert hosts.call(leader, AssumeStopped(0, "n1")).result == term
+    hosts.until_started(leader)
+    assert [each.data["node"] for each in leader.events if each.data.get("what") == JobChange.ASSUMED_STOPPED] == ["n1"]
+    assert hosts.call(leader, AssumeStopped(0, "n1")).message == "the job waits for no node"
+
+
+def test_word_about_another_lease_counts_for_nothing(hosts):
+    term = hosts["n1"].term
+    leader = blocked(hosts)
+    hosts.call(leader, AssumeStopped(0, "n1", term + 1))
+    hosts.run(2_000)
+    assert hosts.starts == ["n1"]
+
+
+def test_named_node_drops_its_cleanups_and_tells_the_leader(hosts):
+    term = hosts["n1"].term
+    leader = blocked(hosts)
+    assert hosts.call(hosts["n1"], AssumeStopped(0, "n1", term)).outcome == Outcome.DONE
+    assert not hosts["n1"].scheduler.cleanups.debts.owed
+    hosts.until_started(leader)
+
+
+def test_operator_ends_the_wait_for_a_lease_of_a_pause(hosts):
+    assert hosts.call(hosts.led(), HooksPause(0, True)).outcome == Outcome.DONE
+    leader = hosts.lose("n1")
+    assert hosts.call(leader, HooksPause(0, False)).outcome == Outcome.DONE
+    hosts.run(LONG_MS)
+    assert hosts.starts == ["n1"]
+    assert hosts.call(leader, AssumeStopped(0, "n1")).outcome == Outcome.DONE
+    hosts.until_started(leader)
