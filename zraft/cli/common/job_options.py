@@ -83,7 +83,7 @@ StopGrace = Annotated[
     typer.Option(
         metavar="SECONDS",
         help="Time that the job gets to exit at a planned stop, such as a restart or a drain. It does not delay a"
-        " failover, since --grace applies after a fault. none removes it. Default: the same as --grace.",
+        " failover, since --grace applies after a fault. none restores the default: 30, or --grace if that is longer.",
     ),
 ]
 FollowerTimeout = Annotated[
@@ -133,9 +133,9 @@ StopSignal = Annotated[
 SignalTo = Annotated[
     str | None,
     typer.Option(
-        metavar="main|group|all",
-        help="Which processes get the stop signal first. main: only the main process or daemon, which stops its"
-        " children itself. group (default for CMD): the job's process group. all (default for a hook): every process.",
+        metavar="group|main|all",
+        help="Which processes get the stop signal first. group (default): the main process, and the children of a"
+        " shell. main: the same, but not the children of your own shell scripts. all: every process.",
     ),
 ]
 FloatingIp = Annotated[

@@ -73,7 +73,8 @@ class ActiveRun:
     def __init__(
         self, order: RunOrder, keeper: KeeperProcess, nice: int, reporter: Reporter, poll: select.poll
     ) -> None:
-        self.seq, self.event = order["seq"], order["event"]
+        self.seq = order["seq"]
+        self.event = order["event"]
         self.started = False
         """The hook has been started."""
         self.links = ""
