@@ -83,7 +83,7 @@ def test_advice_for_a_stopped_node_has_its_last_term(report, record):
 
 def test_stop_warns_of_each_node_on_a_line_of_its_own(monkeypatch):
     monkeypatch.setattr(streams, "wraps_messages", True)  # The command changes it.
-    with pytest.raises(ZraftError) as raised, _reporting_services(lambda: ["on n1", "on n2"]):
+    with pytest.raises(ZraftError) as raised, _reporting_services(list, lambda: ["on n1", "on n2"]):
         pass
     assert str(raised.value).splitlines() == ["on n1", "on n2"]
 

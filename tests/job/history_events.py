@@ -4,7 +4,7 @@ from tests.wire.whole_events import whole
 from zraft.wire.events import Event
 
 
-def event(node, second, kind, term=1, **data):
+def event(node, second, kind, /, term=1, **data):
     return Event(1, "c", node, "boot", second, second * 1_000, term, None, kind, whole(kind, {"term": term, **data}))
 
 

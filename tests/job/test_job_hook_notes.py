@@ -18,7 +18,7 @@ from zraft.floating_ip.command_line import Call
 from zraft.job import bundled
 from zraft.job.start_notes import scripts_behind_link
 
-MODE, OWN_SERVICE, FAILOVER = "no mode is set", "$ZRAFT_NODE", "a failover takes"
+OWN_SERVICE, FAILOVER = "$ZRAFT_NODE", "a failover takes"
 TARGET = "$ZRAFT_TARGET_HOST is this machine"
 ONESHOT = {"run": "/start", "mode": "oneshot"}
 PORTS = {"peer": 7101, "client": 7102, "events": 7103}
@@ -37,19 +37,20 @@ def load(hooks, count=1):
 
 
 def topics(text):
-    return [each for each in (MODE, OWN_SERVICE, TARGET, FAILOVER) if each in text]
+    return [each for each in (OWN_SERVICE, TARGET, FAILOVER) if each in text]
 
 
 @pytest.mark.parametrize(
     ("hooks", "count", "expected"),
     [
-        ({"leader": "/start", "follower": "/stop"}, 1, [MODE]),
-        ({"leader": "/start", "follower": "/stop"}, 2, [MODE, OWN_SERVICE]),
-        ({"leader": "/start", "stop": "/stop"}, 2, [MODE]),
+        ({"leader": "/start", "follower": "/stop"}, 1, [FAILOVER]),
+        ({"leader": "/start", "follower": "/stop"}, 2, [OWN_SERVICE, FAILOVER]),
+        ({"leader": "/start", "stop": "/stop"}, 2, [FAILOVER]),
         ({"leader": ONESHOT, "follower": "/stop"}, 2, [OWN_SERVICE, FAILOVER]),
         ({"leader": ONESHOT}, 2, [FAILOVER]),
-        ({"leader": ONESHOT | {"mode": "service"}, "follower": "/stop"}, 2, []),
-        ({"leader": ONESHOT | {"mode": "any"}, "follower": "/stop"}, 2, []),
+        ({"leader": ONESHOT | {"mode": "service"}, "follower": "/stop"}, 2, [FAILOVER]),
+        ({"leader": ONESHOT | {"mode": "any"}, "follower": "/stop"}, 2, [OWN_SERVICE, FAILOVER]),
+        ({"leader": "/start", "follower": {"run": "/stop", "on_failure": "ignore"}}, 1, []),
         (SAMPLES, 2, []),
         (SAMPLES | {"leader": "/start"}, 2, []),
         (SAMPLES | {"follower": "/stop"}, 2, []),
@@ -61,12 +62,10 @@ def test_notes_follow_from_the_configuration(hooks, count, expected):
     assert [topics(note) for note in notes] == [[each] for each in expected]
 
 
-def test_repeated_start_keeps_only_the_note_on_the_mode():
+def test_repeated_start_has_no_notes():
     with_power_off = load({"leader": ONESHOT, "follower": "/stop", "power_off": "/off"}, 2)
     assert topics(" ".join(hook_notes(with_power_off))) == [OWN_SERVICE, TARGET]
     assert hook_notes(with_power_off, is_job_new=False) == []
-    without_mode = load({"leader": "/start", "follower": "/stop"}, 2)
-    assert topics(" ".join(hook_notes(without_mode, is_job_new=False))) == [MODE]
 
 
 def test_supervised_nodes_share_a_machine_whatever_their_addresses():
@@ -108,9 +107,8 @@ def test_failover_note_names_the_setting_that_counts_most(hooks, seconds, settin
 
 
 @pytest.mark.parametrize("name", ["leader.sh", "follower.sh"])
-def test_sample_names_both_modes_and_is_a_sample_with_any_comments(tmp_path, name):
+def test_sample_is_a_sample_with_any_comments(tmp_path, name):
     lines = (ROOT / "scripts" / name).read_text().splitlines()
-    assert {"oneshot", "service"} <= {*" ".join(lines).split()}
     copy = tmp_path / name
     copy.write_text("\n".join(["# As an earlier release said.", *(each for each in lines if each[:1] != "#")]))
     assert bundled.is_default(Script.parse([str(copy)]))
@@ -160,7 +158,7 @@ def test_absolute_path_in_a_command_follows_the_link_despite_its_directory(tmp_p
 def test_start_and_change_print_their_notes_on_standard_error():
     with temporary_cluster("zn") as cluster:
         started = cluster.run(*cluster.up_words("-d", "--leader-script", "true", "--follower-script", "true", nodes=2))
-        assert (topics(started.stderr), topics(started.stdout)) == ([MODE, OWN_SERVICE], [])
+        assert (topics(started.stderr), topics(started.stdout)) == ([OWN_SERVICE, FAILOVER], [])
         (cluster.place / "1").mkdir()
         (cluster.place / "current").symlink_to("1")
         write_script(cluster.place / "1/hook")
@@ -218,5 +216,4 @@ def test_filled_in_samples_get_their_notes_under_honcho():
 
     with temporary_cluster("zn") as cluster:
         start_honcho(cluster, fill_in)
-        cluster.printed(MODE)
         cluster.printed(OWN_SERVICE)

@@ -93,7 +93,7 @@ def report(**data):
         (
             PowerOffView("n1", HolderState.POWER_OFF_FAILED, FAILURE),
             Cause.POWER_OFF_FAILED,
-            ["does not start without it", "if n1 returns", "Run: zraft member remove n1"],
+            ["does not start without it", "if n1 returns", "Run: zraft job start --assume-stopped n1"],
         ),
         (
             PowerOffView("n1", HolderState.SILENT, FAILURE, due_in_ms=9_000),
@@ -103,7 +103,7 @@ def report(**data):
         (
             PowerOffView("n2", HolderState.STOP_FAILED, FAILURE),
             Cause.TAKEOVER_BLOCKED,
-            ["follower hook failed on n2: exit code 1", "it is retried", "Run: zraft member remove n2"],
+            ["follower hook failed on n2: exit code 1", "it is retried", "Run: zraft job start --assume-stopped n2"],
         ),
     ],
 )
@@ -202,9 +202,12 @@ def test_check_refuses_a_missing_program_and_the_sample_follower_hook(configured
     assert "which the sample does not" in check_hooks(configured(with_sample + HOOK))[0][0]
 
 
-def test_block_without_the_hook_is_a_warning(configured):
-    assert "block has no effect" in configured(f"{PAIR}  on_power_off_failure: block\n").warnings[0]
-    assert not configured(f"{PAIR}{HOOK}  on_power_off_failure: block\n").warnings
+@pytest.mark.parametrize(
+    ("on_failure", "more", "blocks"), [("block", "", True), ("retry", "", False), ("retry", HOOK, True)]
+)
+def test_check_says_whether_the_follower_hook_blocks(configured, on_failure, more, blocks):
+    config = configured(f"  leader: /bin/true\n  follower: {{run: /bin/true, on_failure: {on_failure}}}\n{more}")
+    assert ("blocks a failover" in " ".join(check_lines(config, hook_settings(config, "n1", {})))) is blocks
 
 
 def test_only_the_power_off_hook_gets_the_target(configured):

@@ -68,7 +68,8 @@ def test_stop_names_an_earlier_holder_that_does_not_answer(cluster):
     earlier = job(cluster, "status")["node"]
     cluster.control("stop", earlier)
     eventually("another node runs the job", lambda: len(runs(cluster)) == 2)
-    assert f"{earlier} did not answer" in cluster.run("job", "stop").stderr
+    for flags, code in [((), 1), (("--strict",), 1), (("--no-strict",), 0)]:
+        assert f"{earlier} did not answer" in cluster.run("job", "stop", *flags, code=code).stderr
 
 
 def test_stop_fails_until_the_follower_script_has_succeeded(cluster):
@@ -80,7 +81,7 @@ def test_stop_fails_until_the_follower_script_has_succeeded(cluster):
     assert f"may still be up on {holder}" in cluster.run("cluster", "down", code=1).stderr
     cluster.control("up", "--detach")
     assert f"may still run on {holder}" in cluster.run("job", "stop", code=1).stderr
-    start(cluster)
+    job(cluster, "start", "--watch", "0.5", "--assume-stopped", holder)
     assert "may still run on" in cluster.run("job", "stop", code=1).stderr
     write_script(follower, 'rm -f "up.$ZRAFT_NODE"')
     eventually("the stop succeeds", lambda: cluster.run("job", "stop", code=None).returncode == 0, 60)

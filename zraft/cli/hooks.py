@@ -320,6 +320,8 @@ def _run_keys(run: HookRun) -> dict[str, Any]:
     keys = {**msgspec.structs.asdict(run), **times}
     if not (run.planned_stop or run.cut_short):
         del keys["planned_stop"], keys["cut_short"], keys["grace_expired"]
+    if not run.needed_sigkill:
+        del keys["needed_sigkill"]
     del keys["target"], keys["target_answered"]
     if run.target:
         keys["power_off"] = PowerOff.of(run)._asdict()

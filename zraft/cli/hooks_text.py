@@ -56,7 +56,7 @@ def _fields(config: Config, job: Job, settings: HookSettings) -> Iterator[Field]
         if isinstance(hook, Hook):
             program = settings.programs[event]
             yield name_in(job, event), command_text(hook)
-            yield "", ", ".join(_rules(config, event, program))
+            yield "", ", ".join(_rules(config, event, settings))
             directory = None if shared_directory else program.cwd
             if details := [*_surroundings(hook, directory), *_signals(hook, program)]:
                 yield "", ", ".join(details)
@@ -79,12 +79,15 @@ def _sample_text(event: str) -> str:
     return f"the edited sample {sample}" if is_edited else "a sample"
 
 
-def _rules(config: Config, event: str, program: Program) -> Iterator[str]:
+def _rules(config: Config, event: str, settings: HookSettings) -> Iterator[str]:
     """Yield how long a hook may run, and what follows its end."""
+    program = settings.programs[event]
     if event == "leader":
         yield "restarted after an exit with 0" if program.restarts_on_success else _MODES[program.mode]
     yield "no timeout" if program.timeout_ms is None else f"timeout {_seconds(program.timeout_ms)}"
-    if on_failure := config.hooks.on_failure_of(event):
+    if event == "follower" and settings.retries(event):
+        yield _FAILURES[OnFailure.BLOCK if settings.blocks(event) else OnFailure.RETRY]
+    elif on_failure := config.hooks.on_failure_of(event):
         yield _FAILURES[OnFailure(on_failure)]
     if event == "power_off":
         yield _FAILURES[OnFailure.RETRY]
@@ -135,7 +138,7 @@ def _wait_lines(config: Config, settings: HookSettings) -> Iterator[str]:
         yield "While the power-off hook fails, the job does not start (--on-power-off-failure block)."
         return
     termination_ms = settings.grace_ms + settings.kill_margin_ms
-    # `cleaner` is the event of the hook that stops a oneshot service, for which the next leader must allow time. Each
+    # `cleaner` is the event of the hook that stops the service, for which the next leader must allow time. Each
     # share of the wait is a duration and its description.
     if settings.cleaner is None:
         shares = [(termination_ms, "grace period, with a margin (--grace)")]

@@ -6,6 +6,8 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.job.handover import await_old_job, handover_note
+from zraft.admin.job.kills import Kills
 from zraft.admin.observe.leader import Leader, find_leader, transfer
 from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common import durations
@@ -15,8 +17,8 @@ from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config
 from zraft.cli.leader_watch import watch
-from zraft.client.transport.status import ask_all
 from zraft.errors import ConfigError, NotFound
+from zraft.job.state.job_state import job_state
 from zraft.job.state.standbys import failback_warning
 
 app = typer.Typer(add_completion=False)
@@ -71,9 +73,14 @@ def leader(
     if transfer_to is not None:
         note_which(config, config_file)
         transfer_to = resolve_role(config, transfer_to)
+        kills = Kills()
         found: Leader | None = transfer(config, transfer_to, timeout, print_note)
+        statuses = await_old_job(config, timeout)
+        kill_notes = kills.reported(config) if job_state(statuses).facts.has_job else []
+        for note in filter(None, (*kill_notes, handover_note(statuses))):
+            print_note(note)
         # Warn if the leadership will not stay there.
-        if warning := failback_warning(ask_all(config)[1], transfer_to):
+        if warning := failback_warning(statuses, transfer_to):
             _warn(warning)
     else:
         found = find_leader(config)

@@ -92,7 +92,9 @@ def status(
     wide: Annotated[
         bool, typer.Option("--wide", help="Add endpoints, votes, process ids and the script lease.")
     ] = False,
-    check: Annotated[bool, typer.Option("--check", help="Exit with 3 unless exactly one leader serves.")] = False,
+    check: Annotated[
+        bool, typer.Option("--check", help="Exit with 3 unless exactly one leader serves, and with 1 if FAILING.")
+    ] = False,
     strict: Annotated[bool, typer.Option("--strict", help="Exit with 1 unless the status is OK.")] = False,
     watches: Annotated[bool, typer.Option("--watch", help="Report each change until Ctrl-C.")] = False,
     log: Annotated[
@@ -130,6 +132,8 @@ def status(
 
         raise typer.Exit(watch(config_file, command, timeout, as_json=json))
     node = _named_node(node, command)
+    if check and node is not None:
+        raise ConfigError("--check is about the whole cluster, and takes no NODE; leave that out")
     if log is not None and node is None:
         raise ConfigError("--log: name the node whose log to show: zraft status NODE --log N")
     file_config = find_config(config_file)
@@ -138,11 +142,11 @@ def status(
     entry_count = _entry_count(node, log, as_json=json)
     verdict = None
     # Ask all nodes, unless only one is wanted and the file lists it. `answers` gets the nodes to show.
-    if node is None or check or strict or node not in (each.id for each in config.nodes):
+    if node is None or strict or node not in (each.id for each in config.nodes):
         config, answers = ask_patiently(config, entry_count, timeout)
         _note_unlisted(file_config, answers)
         _note_old_leader(answers)
-        verdict = judge(answers, processes_behind(config, answers)) if node is None or check or strict else None
+        verdict = judge(answers, processes_behind(config, answers)) if node is None or strict else None
         all_answers = answers
         answers = {name: answers[name] for name in chosen(config, [] if node is None else [node])}
     else:
@@ -161,10 +165,16 @@ def status(
         # With --strict alone, the same message has exit code 1 instead of 3.
         error = ZraftError(str(_silent(config, node))) if strict and not check else _silent(config, node)
         raise error
-    if check and verdict is not None and not verdict.serves:
+    if verdict is not None:
+        _enforce(verdict, check=check, strict=strict)
+
+
+def _enforce(verdict: Verdict, *, check: bool, strict: bool) -> None:
+    """Raise the error for ``--check`` or ``--strict``, if the verdict is too bad for that flag."""
+    if check and not verdict.serves:
         why = verdict.level if verdict.level is Level.SPLIT_BRAIN else "no leader serves"
         raise Unavailable(f"{why}: {verdict.text}")
-    if strict and verdict is not None and verdict.level is not Level.OK:
+    if (check and verdict.level is Level.FAILING) or (strict and verdict.level is not Level.OK):
         raise ZraftError(f"the status is {verdict.level}")
 
 

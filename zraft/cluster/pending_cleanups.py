@@ -20,12 +20,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from zraft.admin.job.kills import Kills
 from zraft.admin.observe import drift
 from zraft.client.observe.ready_wait import POLL_S, is_involved
 from zraft.client.transport.status import ask_statuses
 from zraft.cluster.faults import rows_of
 from zraft.cluster.job import old_services
 from zraft.cluster.job.old_services import Fate, OldService
+from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
 from zraft.config.effective import Report, settings_of
 from zraft.errors import StorageError, ZraftError
@@ -264,6 +266,7 @@ class CleanupCheck:
     def __init__(self, settings: Config) -> None:
         self._settings = settings
         self._rows = rows_of(settings)
+        self._kills = Kills()
         reports = settings_by_node(settings, self._ask_running_nodes(), self._rows)
         self._reports: Mapping[NodeId, Report] = {node: each for node, each in reports.items() if cleanup_hook(each)}
 
@@ -274,6 +277,10 @@ class CleanupCheck:
             return ask_statuses(self._settings, running, settings=True)
         except ZraftError:  # Nodes that refuse this command's key must still be stopped, so the file counts for them.
             return {}
+
+    def kill_notes(self) -> list[str]:
+        """Return a note for each run that has needed SIGKILL since."""
+        return self._kills.recorded(LocalRecords(self._settings), self._rows)
 
     def after_stop(self, nodes: Collection[NodeId] | None = None) -> list[str]:
         """Return a text for each service that these stopped nodes may have left; by default, all nodes count."""

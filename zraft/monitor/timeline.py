@@ -216,6 +216,8 @@ def _power_off_text(run: HookEvent) -> str:
 
 def _of_stop(event: Event, change: JobEvent) -> Happening:
     """Return the line for a command that has stopped, started or restarted the job."""
+    if change.what == JobChange.ASSUMED_STOPPED:
+        return Happening(event.wall_ms, CLUSTER, f"job assumed to be stopped on {change.node} by command")
     if change.what != JobChange.STOPPED:
         return Happening(event.wall_ms, CLUSTER, f"job {change.what} by command")
     reason = f": {change.reason}" if change.reason else ""
@@ -227,8 +229,10 @@ def _script_end(run: HookEvent) -> str | None:
     end = ScriptExit.of_event(run)
     if end is not None and end.result is not Result.FAILED and (run.planned_stop or run.cut_short):
         return _planned_end(run)
-    if end is None or end.result is Result.STOPPED:
+    if end is None:
         return None
+    if end.result is Result.STOPPED:
+        return "job ended: needed SIGKILL" if run.needed_sigkill and run.event == "leader" else None
     if end.result is Result.SUCCEEDED:
         return f"{run.event} hook succeeded"
     is_job = run.event == "leader" and not run.is_bundled
@@ -242,7 +246,9 @@ def _script_end(run: HookEvent) -> str | None:
 
 def _planned_end(run: HookEvent) -> str:
     """Return how the job ended in a planned stop."""
-    if remark := end_remark(cut_short=run.cut_short, grace_expired=run.grace_expired):
+    if remark := end_remark(
+        cut_short=run.cut_short, grace_expired=run.grace_expired, needed_sigkill=run.needed_sigkill
+    ):
         return f"job ended: {remark}"
     called_off = ", which was called off" if run.called_off else ""
     return f"job finished before {cause_text(run.planned_stop)}{called_off}"

@@ -158,7 +158,12 @@ def hook_line(event: HookEvent) -> tuple[str, str]:
         details = "bundled script"
     if event.target_answered:  # The target of a power-off.
         details += f"; {event.target} answered"
-    level = "ERROR" if result_of(event) is Result.FAILED else "INFO"
+    level = "INFO"
+    if event.needed_sigkill and not is_cancelled:
+        details += "; needed SIGKILL"
+        level = "WARNING"
+    if result_of(event) is Result.FAILED:
+        level = "ERROR"
     suffix = f": {details}" if details else ""
     return level, f"{subject} {event.state}{suffix}"
 

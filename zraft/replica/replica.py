@@ -59,6 +59,7 @@ from zraft.wire.requests import (
     QUERY_WATCHES,
     AssumeStopped,
     BackupRequest,
+    CleanUp,
     Commands,
     From,
     Hello,
@@ -264,9 +265,8 @@ class Replica:
                 self._refuse(client, request.id, why, leader=None)
             case Queries() if _reads_own_state(request) and (why := self._parts.commit_record.refusal()):
                 self._refuse(client, request.id, why, leader=self.raft.leader)
-            case AssumeStopped():
-                reply = assumed_stop(request, self.raft, self._machines, self.placement, self._environment)
-                self._environment.network.reply(client, reply)
+            case AssumeStopped() | CleanUp():
+                self._environment.network.reply(client, self._about_stop(request))
             case VerifyRequest():
                 self._parts.verifier.request(client, request, self._turn.now)
             case Queries() if request.machine == QUERY_WATCHES:
@@ -278,6 +278,13 @@ class Replica:
                 self._refuse(client, request.id, why, leader=self.raft.leader)
             case _:
                 self.pending.request(client, request, batch, now=self._turn.now, key=key)
+
+    def _about_stop(self, request: AssumeStopped | CleanUp) -> Reply:
+        """Carry out a request about the stop of the job that needs no log entry."""
+        if isinstance(request, AssumeStopped):
+            return assumed_stop(request, self.raft, self._machines, self.placement, self._environment)
+        self.placement.clean_up()
+        return Reply(request.id, Outcome.DONE, None, self.raft.leader)
 
     def _refuse(self, client: bytes, request_id: int, why: str, *, leader: NodeId | None) -> None:
         self._environment.network.reply(client, Reply(request_id, Outcome.REFUSED, leader=leader, message=why))

@@ -83,6 +83,7 @@ REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
     56: requests.JobStopRequest,
     57: requests.JobStopQuery,
     58: requests.AssumeStopped,
+    59: requests.CleanUp,
 }
 REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 

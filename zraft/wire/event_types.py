@@ -73,6 +73,10 @@ class HookState(StrEnum):
     """The hook could not be started."""
 
 
+ASSUMED = "assumed_stopped"
+"""The reason in the event of a cleanup that the operator has made unnecessary."""
+
+
 class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A run of a hook has started, printed a line, or ended."""
 

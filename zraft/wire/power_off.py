@@ -6,6 +6,9 @@ import msgspec
 
 from zraft.raft.types import NodeId
 
+UNKILLABLE = "a process of the job belongs to another user, and cannot be killed"
+"""The one `PowerOffView.failure` that is not that of a hook. The guard sends it."""
+
 
 class HolderState(StrEnum):
     """What the leader knows of that lease holder. In all but the last two states, the job waits for it."""

@@ -275,6 +275,12 @@ class AssumeStopped(msgspec.Struct, frozen=True, array_like=True):
     term: Index = 0
 
 
+class CleanUp(msgspec.Struct, frozen=True, array_like=True):
+    """Asks a node that does not have the job to run its follower hook, and then `leader_changed`."""
+
+    id: int
+
+
 class HooksRestart(msgspec.Struct, frozen=True, array_like=True):
     """Asks a node to read each `env_file` again. With a term, the leader of that term also restarts the job.
 
@@ -783,6 +789,7 @@ Request = (
     | DrainRequest
     | JobStopRequest
     | AssumeStopped
+    | CleanUp
     | JobStopQuery
     | HooksRestart
     | CountersRequest

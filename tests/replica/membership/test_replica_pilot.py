@@ -12,10 +12,12 @@ from tests.replica.virtual_name import REMOVE_AFTER_MS, SURVEY_MS, NamedCluster,
 from tests.replica.virtual_power_off import HOOK, PAIR
 from zraft.discovery.answers import RecentAnswers
 from zraft.discovery.lookup import Sighting
+from zraft.hooks.programs import Program
 from zraft.raft.membership import BARRED_MAX, Change, target_membership
 from zraft.raft.types import EntryId, Membership, Snapshot, encode_membership
 from zraft.replica.membership.autopilot import STALE_MS
-from zraft.wire.requests import MEMBERS_MAX, HooksPause, Joining, MembershipChange
+from zraft.wire.requests import MEMBERS_MAX, AssumeStopped, HooksPause, Joining, MembershipChange
+from zraft.wire.script_lease import NO_SECRET, Notice
 
 THREE, FIVE = {"n1", "n2", "n3"}, {"n1", "n2", "n3", "n4", "n5"}
 LONG_MS = 3 * REMOVE_AFTER_MS
@@ -489,6 +491,25 @@ def test_holder_that_is_not_known_to_be_powered_off_is_not_removed():
     cluster.run(LONG_MS)
     assert {*cluster.membership.voters} == THREE | {"n4"}
     assert len(said(cluster.led(), f"keeping {holder.id}, whose service is not known to be down")) == 1
+
+
+def test_holder_whose_stop_has_failed_is_removed_only_on_the_word_of_the_operator():
+    cluster = running(office=True)
+    cluster.programs = PAIR | {"follower": Program(("/stop",), 5_000)}
+    for node in cluster.running:
+        node.kill()
+        node.start()
+    holder = cluster.until(lambda: next((node for node in cluster.running if "leader" in node.guard.told), None))
+    for node in cluster.running:
+        node.hear(holder.id, Notice(holder.term, NO_SECRET, failure="exit code 1"))
+    cluster.stop(holder.id)
+    cluster.launch("n4")
+    cluster.run(LONG_MS)
+    assert {*cluster.membership.voters} == THREE | {"n4"}
+    assert len(said(cluster.led(), f"--assume-stopped {holder.id}")) == 1
+    cluster.call(cluster.led(), AssumeStopped(0, holder.id))
+    cluster.run(LONG_MS)
+    assert holder.id not in cluster.membership.voters
 
 
 def test_member_whose_script_has_no_deadline_is_neither_removed_nor_replaced():

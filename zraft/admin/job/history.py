@@ -34,6 +34,7 @@ from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
 from zraft.wire.event_reading import Decoded, decoded
 from zraft.wire.event_types import (
+    ASSUMED,
     HookEvent,
     HookState,
     JobChange,
@@ -121,6 +122,10 @@ class JobRun(NamedTuple):
     """Whether the job was killed at the end of its stop grace."""
     power_off: PowerOff | None = None
     """How the power-off of its host has ended; None if no leader has tried one."""
+    needed_sigkill: bool = False
+    """Whether zraft had to end one of its processes with SIGKILL."""
+    assumed_stopped: bool = False
+    """Whether an operator has ended the wait for its stop."""
 
     @property
     def is_estimated(self) -> bool:
@@ -217,7 +222,7 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False, stop: StopView |
         for led in unheard:
             runs += _outside(_unrecorded(led), stops)
     runs.sort(key=lambda run: run.term)  # Terms are in order even if the clocks of the hosts differ.
-    runs = _with_power_offs(runs, known)
+    runs = _with_assumed_stops(_with_power_offs(runs, known), known)
     return [_with_gap(run, following) for run, following in zip_longest(runs, runs[1:])]
 
 
@@ -314,10 +319,17 @@ def _ended_by(run: JobRun, ending: Ending, led: JudgedPeriod | None) -> JobRun:
 
 
 def _with_end_remark(run: JobRun, script: HookRun) -> JobRun:
-    """Add to a run whether its planned stop was cut short, or its stop grace has expired."""
-    remark = end_remark(cut_short=script.cut_short, grace_expired=script.grace_expired)
+    """Add to a run whether its planned stop was cut short, or it had to be killed."""
+    remark = end_remark(
+        cut_short=script.cut_short, grace_expired=script.grace_expired, needed_sigkill=script.needed_sigkill
+    )
     detail = "; ".join(part for part in (run.detail, remark) if part)
-    return run._replace(detail=detail, cut_short=script.cut_short, grace_expired=script.grace_expired)
+    return run._replace(
+        detail=detail,
+        cut_short=script.cut_short,
+        grace_expired=script.grace_expired,
+        needed_sigkill=script.needed_sigkill,
+    )
 
 
 def _without_end(run: JobRun, led: JudgedPeriod | None) -> JobRun:
@@ -451,6 +463,21 @@ def _with_power_offs(runs: Sequence[JobRun], events: Sequence[Decoded]) -> list[
             failure = power_off.failure or (run.power_off.failure if run.power_off else "")
             power_off = PowerOff(each.target, PowerOffResult.STARTED_WITHOUT, failure)
         found[earlier[-1]] = run._replace(power_off=power_off)
+    return found
+
+
+def _with_assumed_stops(runs: Sequence[JobRun], events: Iterable[Decoded]) -> list[JobRun]:
+    """Mark the runs that an operator has declared stopped. The leader records that, and so does the node itself."""
+    found = list(runs)
+    for event, body in events:
+        if isinstance(body, JobEvent) and body.what == JobChange.ASSUMED_STOPPED:
+            node, last_term = body.node, event.term - 1
+        elif isinstance(body, HookEvent) and body.reason == ASSUMED:
+            node, last_term = event.node, body.term
+        else:
+            continue
+        if earlier := [at for at, run in enumerate(runs) if run.node == node and run.term <= last_term]:
+            found[earlier[-1]] = found[earlier[-1]]._replace(assumed_stopped=True)
     return found
 
 

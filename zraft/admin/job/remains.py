@@ -28,6 +28,7 @@ class Kind(StrEnum):
     OWED_CLEANUP = auto()
     SILENT = auto()
     FOLLOWER_FAILED = auto()
+    FOLLOWER_UNFINISHED = auto()
     NO_FOLLOWER_SCRIPT = auto()
 
 
@@ -83,10 +84,13 @@ def repair_text(own: Condition | None) -> str:
 
 
 def _doubted(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:
-    """Return the remnant if nothing shows that a node's service is down: its follower hook failed, or it has none."""
+    """Return the remnant if no follower hook shows that a node's service is down."""
     if own.cleanup == Cleanup.FAILED:
         text = f"the follower hook failed on {name}, so nothing shows that no service is up there"
         return Remnant(name, Kind.FOLLOWER_FAILED, text)
+    if own.cleanup and own.is_cleaning:
+        text = f"the follower hook has not ended on {name}, so nothing shows that no service is up there"
+        return Remnant(name, Kind.FOLLOWER_UNFINISHED, text)
     if own.lacks_cleanup and own.owes_cleanup and not own.cleanup:
         text = f"the leader hook exited, and no follower hook stops what it has started on {name}"
         return Remnant(name, Kind.NO_FOLLOWER_SCRIPT, text)

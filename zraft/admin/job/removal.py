@@ -54,13 +54,13 @@ def overlap_warning(lease: LeaseView | None, *, answers: bool, is_later: bool = 
 def awaited_holder_warning(statuses: Statuses, removed: Collection[NodeId]) -> str:
     """Return what the operator must confirm if the job waits for one of these members; empty if it does not."""
     leader = leading({name: each for name, each in statuses.items() if each is not None})
-    # The earlier holder whose host must be powered off before the job starts again, if there is one.
+    # The earlier holder on which the job must be down before it starts again, if there is one.
     holder = leader.office.power_off if leader is not None and leader.office is not None else None
     if holder is None or not holder.is_awaited or holder.node not in removed:
         return ""
     return (
-        f"the service may still run on {holder.node}. After the removal, the job starts without a power-off."
-        " Unless that host is off, two instances of the job may run at once"
+        f"the service may still run on {holder.node}. After the removal, the job starts without proof of its stop."
+        " Unless the service is down there, two instances of the job may run at once"
     )
 
 

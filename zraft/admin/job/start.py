@@ -8,6 +8,7 @@ means to wait a while after its start, to see that it does not crash.
 import time
 from math import inf
 
+from zraft.admin.job.assumed_stop import AssumedStop
 from zraft.admin.job.reread import ANSWER_S, reread_everywhere
 from zraft.admin.job.stop import Note, set_stopped
 from zraft.client.observe.finish_watch import FinishWatch
@@ -17,6 +18,7 @@ from zraft.config import Config
 from zraft.errors import InvalidRequest, ZraftError
 from zraft.job.state.job_state import Cause, JobState, Phase, job_state
 from zraft.job.state.job_words import explain
+from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire.readiness import Readiness
 from zraft.wire.requests import HooksRestart, Outcome, Status
@@ -26,14 +28,19 @@ _OBSTACLES = (
     Cause.NO_FIT_NODE,
     Cause.SLOW_HANDOVER,
     Cause.UNBOUNDED_LEASE,
+    Cause.SILENT_IN_PAUSE,
     Cause.TAKEOVER_BLOCKED,
     Cause.POWER_OFF_FAILED,
 )
 """The causes of a delayed start that the command reports while it waits."""
 
 
-def start_job(config: Config, timeout_s: float | None, watch_s: float | None, note: Note) -> JobState:
+def start_job(
+    config: Config, timeout_s: float | None, watch_s: float | None, note: Note, assume_stopped: NodeId | None = None
+) -> JobState:
     """End the stop; return the job's state once its run is ready, and has lasted for `watch_s`.
+
+    `assume_stopped` is a node that the job waits for, and on which the operator knows it to be down.
 
     Raises `InvalidRequest` or `Unavailable` if the job stays stopped, and `ZraftError` if the run fails or is late.
     """
@@ -43,17 +50,26 @@ def start_job(config: Config, timeout_s: float | None, watch_s: float | None, no
     timeout_s = timeout_s or default_timeout_s(config, statuses) + max(leases_ms, default=0) / 1_000
     _check_leaders_files(config, job_state(statuses))
     not_reread = reread_everywhere(config)
-    wait = StartWait(monotonic(), timeout_s, watch_s, note)
+    began = monotonic()
+    if assume_stopped is None:
+        assumed = None
+        wait = StartWait(began, timeout_s, watch_s, note)
+    else:
+        assumed = AssumedStop.given(config, assume_stopped)
+        assumed.repeat(config, statuses)
+        wait = StartWait(began, timeout_s, watch_s, note, done=f"the job counts as stopped on {assume_stopped}")
     set_stopped(config, statuses, timeout_s, is_stopped=False)
     for line in not_reread:
         note(line)
-    return await_start(config, wait)
+    return await_start(config, wait, assumed)
 
 
-def await_start(config: Config, wait: "StartWait") -> JobState:
+def await_start(config: Config, wait: "StartWait", assumed: AssumedStop | None = None) -> JobState:
     """Ask the nodes until `wait` is over."""
     while True:
-        _, statuses = ask_all(config)
+        config, statuses = ask_all(config)
+        if assumed is not None:
+            assumed.repeat(config, statuses)
         if (job := wait.take(statuses, monotonic())) is not None:
             return job
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.

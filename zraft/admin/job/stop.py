@@ -3,9 +3,10 @@
 A stop is *proved* once the cluster knows that the last lease holder no longer runs the job. Until then, the leader
 reports what the proof waits for, in `StopView.awaits`.
 
-After the proof, the command also compares the nodes' own reports, the `Facts`. A `Remnant` is a node on which the job
-may still be up. It is a *doubt* if zraft merely cannot tell, and doubts do not fail the command. A job is *finishing*
-while it uses its stop grace. Its *cleanup* is the run of the follower hook that stops its service.
+After the proof, the other nodes run their follower hook too, and the command compares the nodes' own reports, the
+`Facts`. A `Remnant` is a node on which the job may still be up. It is a *doubt* if zraft merely cannot tell, and the
+caller decides whether doubts fail the command. A job is *finishing* while it uses its stop grace. Its *cleanup* is the
+run of the follower hook that stops its service.
 """
 
 import time
@@ -16,6 +17,7 @@ from math import inf
 from typing import NamedTuple
 
 from zraft.admin.job.remains import Remnant, remains, repair_text
+from zraft.admin.job.standby_cleanups import clean_up_standbys
 from zraft.client.observe.finish_watch import FinishWatch, stop_grace_s
 from zraft.client.observe.ready_wait import POLL_S, Statuses, default_timeout_s
 from zraft.client.transport.leader_request import LeaderClient, read_result
@@ -65,7 +67,8 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
     began = monotonic()
     config, statuses = ask_all(config)
     # By default, also allow for the follower hook, which runs after the job has ended.
-    patience_s = timeout_s or default_timeout_s(config, statuses) + (config.hooks.timeout_of("follower") or 0) / 1_000
+    cleanup_s = (config.hooks.timeout_of("follower") or 0) / 1_000
+    patience_s = timeout_s or default_timeout_s(config, statuses) + cleanup_s
     set_stopped(config, statuses, patience_s, is_stopped=True, reason=reason)
     before = job_state(statuses)
     for line in _notes(before):
@@ -73,7 +76,13 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
     look = partial(_present_facts, config)
     wait = ProofWait(began + patience_s, note, look, covers_lease=timeout_s is None)
     try:
-        return _await_proof(config, wait, may_finish=bool(stop_grace_s(statuses)))
+        stopped = _await_proof(config, wait, may_finish=bool(stop_grace_s(statuses)))
+        if timeout_s is None:
+            wait.until += cleanup_s
+        # The job's last node has just run its follower hook, unless an earlier command has completed the stop.
+        was_complete = before.stop is not None and before.stop.awaits is None
+        has_asked = clean_up_standbys(config, None if was_complete else before.facts.lease.node, wait.until)
+        return _await_proof(config, wait) if has_asked else stopped
     except (StopEnded, ClusterReplaced):
         raise
     except ZraftError as error:

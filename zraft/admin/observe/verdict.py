@@ -24,7 +24,7 @@ from zraft.client.transport.status import differences, elected, is_removed
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.job.state import addresses, holder_words
 from zraft.job.state.finishing import finishing_text
-from zraft.job.state.job_state import JobState, Phase, Severity, job_among
+from zraft.job.state.job_state import Cause, JobState, Phase, Severity, job_among
 from zraft.job.state.job_words import explain, handover
 from zraft.job.state.sentences import LAST_OUTPUT, are, capitalized, listed, sentence
 from zraft.job.state.standbys import held_back, unfit_nodes
@@ -159,7 +159,8 @@ def _degraded_by(kind: Kind, *advice: str) -> list[Finding]:
 def _notes(job: JobState, leader: Status) -> tuple[str, ...]:
     """Return what is worth knowing of a cluster that is well."""
     nodes = job.facts.nodes
-    drained = leader.drained
+    is_explained = job.fault is not None and job.cause is Cause.NO_STANDBY and job.fault.others[0] in leader.drained
+    drained = () if is_explained else leader.drained
     return (
         capitalized(addresses.difference(addresses.configured(job.facts.voters))),
         _failed_before(job, leader),

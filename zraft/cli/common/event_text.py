@@ -19,6 +19,7 @@ from zraft.wire.event_types import (
     HeartbeatEvent,
     HookEvent,
     HookState,
+    JobChange,
     JobEvent,
     LogEvent,
     MembershipEvent,
@@ -110,6 +111,8 @@ def _description(event: Event, body: Body | None) -> str:  # noqa: PLR0912 - one
             text = f"{body.count} messages dropped on the {body.socket} socket; the last: {body.reason}"
         case StoppingEvent():
             text = body.reason
+        case JobEvent(what=JobChange.ASSUMED_STOPPED):
+            text = f"assumed to be stopped on {body.node}"
         case ProcessEvent() | JobEvent():
             text = f"{body.what}: {body.reason}" if body.reason else body.what
         case _:

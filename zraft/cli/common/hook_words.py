@@ -6,7 +6,7 @@ as a drain, first tells the job to finish, and gives it a grace period for that.
 
 from zraft.client.history import HookRun
 from zraft.job.state.finishing import cause_text, end_remark
-from zraft.wire.event_types import HookEvent
+from zraft.wire.event_types import ASSUMED, HookEvent
 from zraft.wire.script_exit import ExitReason
 
 _ENDS: dict[str, str] = {
@@ -24,7 +24,11 @@ _ENDS: dict[str, str] = {
     "end_unknown": "its end was not recorded",
 }
 """Why a run has ended. An ordinary exit needs no words."""
-_SKIPS = {"done": "the cleanup had already begun", "newer": "a later hook took its place"}
+_SKIPS = {
+    "done": "the cleanup had already begun",
+    "newer": "a later hook took its place",
+    ASSUMED: "the job was assumed to be stopped",
+}
 """Reasons that only a skipped run has."""
 _PURPOSES = {
     "leader": "to start the job",
@@ -44,7 +48,7 @@ def end_text(run: HookRun | HookEvent) -> str:
     if run.planned_stop:
         plan = f"told to finish before {cause_text(run.planned_stop)}"
         why = plan if reason in (ExitReason.FINISH, ExitReason.EXIT) else f"{plan}; {why}"
-    remark = end_remark(cut_short=run.cut_short, grace_expired=run.grace_expired)
+    remark = end_remark(cut_short=run.cut_short, grace_expired=run.grace_expired, needed_sigkill=run.needed_sigkill)
     return "; ".join(filter(None, (why, remark)))
 
 

@@ -63,7 +63,7 @@ def confirm(
     holder = statuses.get(lease.node or "") if lease else None
     holder_answers = holder is not None and answering[holder.node]
     job_warning = overlap_warning(lease, answers=holder_answers, is_later=is_later)
-    if not job_warning:  # The job may also be waiting for the power-off of one of those nodes.
+    if not job_warning:  # The job may also be waiting for its stop on one of those nodes.
         job_warning = awaited_holder_warning(statuses, answering)
     if job_warning:
         confirm_host_is_off("; ".join(filter(None, (job_warning, caller_warning))), yes=yes)

@@ -96,6 +96,10 @@ def _keys(run: JobRun, now_ms: int) -> dict[str, Any]:
         keys["cut_short"] = True
     if run.grace_expired:
         keys["grace_expired"] = True
+    if run.needed_sigkill:
+        keys["needed_sigkill"] = True
+    if run.assumed_stopped:
+        keys["assumed_stopped"] = True
     if run.power_off is not None:
         keys["power_off"] = run.power_off._asdict()
     return keys
@@ -109,6 +113,8 @@ def _line(run: JobRun, now_ms: int, *, has_answer: bool) -> Line:
     if run.power_off is not None:
         cause = "host lost" if run.ending is Ending.HOST_LOST else reason  # The power-off names the node.
         reason = f"{cause}; {run.power_off.text}"
+    if run.assumed_stopped:
+        reason += "; assumed stopped by command"
     return Line((run.node, iso(run.started_ms), duration, gap, reason), "")
 
 

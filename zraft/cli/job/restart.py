@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.admin.job.kills import Kills
 from zraft.admin.job.restart import restart_script
 from zraft.admin.observe import drift
 from zraft.cli.common import durations
@@ -45,7 +46,10 @@ def restart(
     note_which(config, config_file)
     for line in unapplied_edits(config, drift.running(config)):
         print_note(line)
+    kills = Kills()
     status = restart_script(config, timeout, print_note, watch)
+    for line in kills.reported(config):
+        print_note(line)
     if as_json:
         print(json.dumps({"node": status.node, "term": status.term}))
     else:

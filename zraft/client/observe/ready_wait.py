@@ -50,6 +50,8 @@ class Awaited(NamedTuple):
     node: NodeId = ""
     is_stopped: bool = False
     """Whether the job is stopped, so that no run will come."""
+    is_blocked: bool = False
+    """Whether the job waits for its last node after a failure."""
 
 
 def default_timeout_s(config: Config, statuses: Statuses) -> float:
@@ -58,7 +60,7 @@ def default_timeout_s(config: Config, statuses: Statuses) -> float:
     return TIMEOUT_S + max([config.hooks.grace_ms, *graces_ms]) / 1_000
 
 
-def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Awaited:
+def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Awaited:  # noqa: PLR0911 - one for each state
     """Return the first run that has failed during the wait, or else the run of a lease holder other than `but`."""
     job = job_state(statuses)
     if finishing := finishing_text(job.facts.finishing_run):
@@ -73,6 +75,8 @@ def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Await
     for run in sorted(job.facts.runs.values(), key=lambda run: run.told.term):
         if run.node != but and _has_failed_within(run, waited_ms):
             return Awaited(Readiness.FAILED, _failure_text(run), run.node)
+    if job.is_blocked and (words := explain(job)):
+        return Awaited(None, words.line, is_blocked=True)
     if job.run is None or job.node == but or not job.run.is_current:
         waits = f": it waits for {job.facts.lease.waits_for}" if job.facts.lease.waits_for else ""
         return Awaited(None, f"the job has not started{waits}")
@@ -158,8 +162,14 @@ def await_drain(
     """Wait until the job has left a drained node; raise `ZraftError` if the drain has not worked."""
     watch = FinishWatch(note)  # Reports the progress of a job that is finishing.
 
+    has_noted_block = False
+
     def look() -> Statuses:
+        nonlocal has_noted_block
         statuses = ask()
+        if not has_noted_block and (run := awaited_run(statuses, 0, node)).is_blocked:
+            has_noted_block = True
+            note(f"waiting, since {run.text}")
         watch.take(statuses, monotonic())
         if watch.obstacle:
             raise ZraftError(f"{node} is drained, but {watch.obstacle}")
@@ -197,6 +207,8 @@ def drain_notes(node: NodeId, run: Awaited, statuses: Statuses) -> Iterator[str]
     holder = statuses.get(run.node)
     if run.readiness == Readiness.FAILED:
         raise ZraftError(f"{node} is drained, but {run.text}; to let {node} run it again: zraft member undrain {node}")
+    if run.is_blocked:
+        raise ZraftError(f"{node} is drained, but {run.text}")
     if not run.readiness or is_involved(own):
         raise ZraftError(f"{node} is drained, but the job has not moved yet; see zraft status")
     if run.readiness == Readiness.STARTING:

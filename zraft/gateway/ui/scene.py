@@ -317,9 +317,8 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     has_finished = node in job.facts.runs and job.facts.runs[node].has_finished
     # The job has finished for a planned stop, and now no node is fit to take it over.
     is_stranded = has_finished and job.cause is JobCause.NO_FIT_NODE
-    is_blocked = job.cause in (JobCause.TAKEOVER_BLOCKED, JobCause.POWER_OFF_FAILED)
-    has_advice = job.phase in (Phase.STARTING, Phase.STOPPED) or is_finishing or is_stranded or is_blocked
-    is_explanation_enough = job.phase is Phase.STOPPED or is_stranded or is_blocked
+    has_advice = job.phase in (Phase.STARTING, Phase.STOPPED) or is_finishing or is_stranded or job.is_blocked
+    is_explanation_enough = job.phase is Phase.STOPPED or is_stranded or job.is_blocked
     sentences = [] if is_explanation_enough else [_phase_text(job)]
     sentences += holder_words.outcome(job.facts.lease.power_off)
     if (explanation := explain(job)) is not None:

@@ -37,11 +37,8 @@ from zraft.hooks.programs import HookSettings
 from zraft.hooks.running.guard_reports import Ended, Failed, GuardReport, Output, RunReport, Skipped, Started, Stuck
 from zraft.raft.types import NodeId, Role, Term
 from zraft.text import without_colours
-from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.event_types import ASSUMED, HookEvent, HookState
 from zraft.wire.script_lease import ScriptRun, StopCause
-
-ASSUMED = "assumed_stopped"
-"""The reason in the event of a cleanup that the operator has made unnecessary."""
 
 
 class HookScheduler:

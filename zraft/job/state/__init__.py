@@ -12,7 +12,7 @@ These put them into words:
 * `job_words`: the job's fault, with advice.
 * `stop_words`: a stop by an operator.
 * `finishing`: a planned stop, during which the job finishes its work.
-* `holder_words`: the wait for a power-off.
+* `holder_words`: the wait for the job's last node.
 * `command_words`: the job's command.
 * `metric_reasons`: the labels of the job's metrics.
 * `sentences`: joins clauses, statements and names.

@@ -29,11 +29,12 @@ def finishing_text(run: Run | None) -> str:
     return finishing_sentence(run.node, run.told.finishing)
 
 
-def end_remark(*, cut_short: bool, grace_expired: bool) -> str:
+def end_remark(*, cut_short: bool, grace_expired: bool, needed_sigkill: bool = False) -> str:
     """Return why a job could not finish its work, for a history; empty if it could."""
-    if cut_short:
-        return "a fault cut the planned stop short"
-    return "killed at the end of its stop grace" if grace_expired else ""
+    if grace_expired and not cut_short:
+        return "killed at the end of its stop grace"
+    remarks = {"a fault cut the planned stop short": cut_short, "needed SIGKILL": needed_sigkill}
+    return "; ".join(text for text, applies in remarks.items() if applies)
 
 
 def cause_text(cause: str) -> str:

@@ -83,7 +83,7 @@ class Cause(StrEnum):
     UNWATCHED_DAEMON = auto()
     NO_STANDBY = auto()
     TAKEOVER_BLOCKED = auto()
-    """With a power-off hook: the follower hook has failed on the job's last node, so no node starts the job."""
+    """The job's last node has failed to stop the job, so no node starts it."""
     POWER_OFF_FAILED = auto()
     """The job waits for the power-off of its last host, and that hook has failed."""
 
@@ -211,6 +211,11 @@ class JobState(NamedTuple):
             if finishing is not None and finishing.elapsed_ms < START_WITHIN_MS:
                 return None
         return None if self.fault is None else _EFFECTS[self.fault.cause].severity
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the job waits for its last node after a failure."""
+        return self.cause in (Cause.TAKEOVER_BLOCKED, Cause.POWER_OFF_FAILED)
 
     @property
     def is_paused(self) -> bool:
@@ -468,10 +473,16 @@ def _leftovers(facts: Facts, leader: Status) -> Fault | None:
 
 
 def _no_standby(facts: Facts, leader: Status) -> Fault | None:
-    """Find that other voters could run a job, but that none of them has one. A voter that is down may have it."""
+    """Find that each other voter lacks the job, or is drained. A voter that is down may have it."""
     # Tie-breakers and drained nodes never lead.
     never_lead = {name for name, each in facts.conditions.items() if rank_of(each) is Rank.NEVER}
     others = [each for each in facts.voters if each.node != leader.node and each.node not in never_lead]
-    if others and not facts.nodes.down and all(lacks_job_of(each, leader) for each in others):
-        return Fault(Cause.NO_STANDBY, leader.node, tuple(each.node for each in others))
-    return None
+    if facts.nodes.down or not all(lacks_job_of(each, leader) for each in others):
+        return None
+    drained = tuple(
+        name
+        for name, each in facts.conditions.items()
+        if name != leader.node and each.is_drained and each.priority and each.has_script
+    )
+    concerned = drained or tuple(each.node for each in others)
+    return Fault(Cause.NO_STANDBY, leader.node, concerned) if concerned else None

@@ -4,7 +4,7 @@
 it concerns. A node's `Condition` is what it reports of its own fitness.
 
 The `told` of a run is the node's own report of it. A node `is_holder` while it has the script lease. `holder_words` is
-about the node that had it last, and for whose power-off a leader waits.
+about the node that had it last, and for which a leader waits.
 """
 
 import math
@@ -22,6 +22,7 @@ from zraft.raft.types import NodeId
 from zraft.text import one_line, spoken
 from zraft.wire.fitness import why_not_fit
 from zraft.wire.script_lease import LeaseView
+from zraft.wire.voter_count import CUT_OFF
 
 _EARLIER_RUN = re.compile(r"the script of \S+ \(term \d+\) to end, ([\d.]+) s at most")
 """Old data: up to 0.21, nodes and recordings have `LeaseView.free_in_ms` only as this text in `waits_for`."""
@@ -82,13 +83,20 @@ def handover(facts: Facts) -> Words:
     """Return the words for a job that waits for its start on the leader."""
     waits_for = facts.lease.waits_for
     leader = "The leader" if facts.leader is None else facts.leader.node
-    if power_off := holder_words.wait_text(leader, facts.lease.power_off):
-        return Words("the job may be down", (power_off,))
+    holder = facts.lease.power_off
+    if holder is not None and (wait := holder_words.wait_text(leader, holder)):
+        left_ms = holder.starts_in_ms if holder.due_in_ms is None else holder.due_in_ms
+        return Words("the job may be down", (wait, holder_words.shortcut(holder.node, left_ms)))
     if (seconds := _free_in_s(facts.lease)) is not None:
         within = spoken(math.ceil(seconds))
         takeover = f"{leader} starts it within {within}, when it is certain to have stopped on {facts.lease.node}."
-        return Words("the job may be down", (takeover,))
-    return Words("the job is not running", (f"{leader} waits for {waits_for or 'its start'}.",))
+        node = facts.lease.node or ""
+        is_silent = node in facts.nodes.down or facts.nodes.stalled.get(node) == CUT_OFF
+        shortcut = holder_words.shortcut(node, seconds * 1_000) if is_silent else ""
+        return Words("the job may be down", (takeover, shortcut))
+    may_be_up = holder is not None and holder.is_awaited
+    text = "the job may be down" if may_be_up else "the job is not running"
+    return Words(text, (f"{leader} waits for {waits_for or 'its start'}.",))
 
 
 def _free_in_s(lease: LeaseView) -> float | None:
@@ -162,13 +170,21 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
             text = f"the job put itself into the background on {node}, so zraft cannot watch it"
             return Words(text, (f"{_IN_FOREGROUND}, or add a health check.",))
         case Cause.NO_STANDBY:
-            differ = capitalized(addresses.difference(addresses.configured(facts.voters)))
-            advice = f"Give the job to {others} too, or make a tie-breaker with priority 0."
-            return Words("no other node has the job and could take over", (differ or advice,))
+            return _no_standby(fault, facts)
         case Cause.TAKEOVER_BLOCKED | Cause.POWER_OFF_FAILED:
             return _blocked_takeover(fault, facts)
         case _:
             assert_never(fault.cause)
+
+
+def _no_standby(fault: Fault, facts: Facts) -> Words:
+    first = facts.conditions.get(fault.others[0])
+    if first is not None and first.is_drained:
+        text = f"no node could take over the job, since {are(fault.others)} drained"
+        return Words(text, (f"Run: zraft member undrain {fault.others[0]}",))
+    differ = capitalized(addresses.difference(addresses.configured(facts.voters)))
+    advice = f"Give the job to {listed(fault.others)} too, or make a tie-breaker with priority 0."
+    return Words("no other node has the job and could take over", (differ or advice,))
 
 
 def _blocked_takeover(fault: Fault, facts: Facts) -> Words:
@@ -177,7 +193,7 @@ def _blocked_takeover(fault: Fault, facts: Facts) -> Words:
     if fault.cause is Cause.POWER_OFF_FAILED:
         return Words("the job is not running", holder_words.failed_power_off_advice(facts.leader.node, holder))
     condition = facts.conditions.get(holder.node)
-    text = f"the job cannot start, since the follower hook failed on {holder.node}: {holder.failure}"
+    text = holder_words.failure_text(holder)
     to_repair = condition.to_repair if condition else ""
     may_run, *ways_out = holder_words.failed_stop_advice(facts.leader.node, holder, to_repair)
     return Words(text, (may_run, _follower_output(holder.node, facts), *ways_out))

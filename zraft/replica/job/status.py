@@ -17,8 +17,8 @@ from zraft.raft.leader import Leader
 from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.replica.job.placement import Placement
 from zraft.wire.confidential import Confidential
-from zraft.wire.fitness import failed_hook_warning, repair_warning, why_not_fit
-from zraft.wire.power_off import HolderState, PowerOffView
+from zraft.wire.fitness import WOULD_BLOCK, failed_hook_warning, repair_warning, why_not_fit
+from zraft.wire.power_off import UNKILLABLE, HolderState, PowerOffView
 from zraft.wire.script_lease import LeaseView
 
 
@@ -119,6 +119,8 @@ class ScriptStatus(msgspec.Struct):
             return f"the power-off hook for {holder.node}"
         if holder.state == HolderState.SILENT and self.lease.last_holder.awaited is not None:
             return f"{holder.node} to answer, or to be powered off"
+        if holder.failure == UNKILLABLE:
+            return f"the job to end on {holder.node}, where {UNKILLABLE}"
         if holder.failure:
             return f"the follower hook on {holder.node}, which failed ({holder.failure})"
         return "" if holder.state == HolderState.SILENT else f"the follower hook on {holder.node}"
@@ -142,6 +144,8 @@ class ScriptStatus(msgspec.Struct):
         found = [failed_hook_warning(event, how) for event, how in failures.items() if how]
         if scheduler.role_hooks.cleanup_failure and condition.to_repair:
             found.append(repair_warning(condition.to_repair))
+        if condition.needs_clean_stop and condition.follower_failure and not condition.owes_cleanup:
+            found.append(WOULD_BLOCK)
         found += [
             f"the service of an earlier release may still be up, until the cleanup in {place} has run: zraft job stop"
             for place in scheduler.cleanups.uncleaned_releases()

@@ -161,14 +161,14 @@ class Pilot:
         # The unbounded holder is the node whose job may still run without a deadline, because hooks were paused.
         if node == self._lease.unbounded_holder and node != self._spared:
             self._spared = node
-            fix = f"if its host is off: zraft member remove {node}"
+            fix = f"if its host is off: zraft job start --assume-stopped {node}"
             self._log("WARNING", f"keeping {node}, whose leader script has no deadline since a pause; {fix}")
         holder = self._lease.last_holder
         awaited = holder.doubted if holder.failure else holder.awaited  # The last lease, if no time ends the wait.
         may_have_service = awaited is not None and awaited.node == node
         if may_have_service and node != self._spared:
             self._spared = node
-            fix = f"if its host is off: zraft member remove {node}"
+            fix = f"if it is down: zraft job start --assume-stopped {node}"
             self._log("WARNING", f"keeping {node}, whose service is not known to be down; {fix}")
         return self._raft.is_established and node != self._lease.unbounded_holder and not may_have_service
 

@@ -1,0 +1,47 @@
+"""Follows the stop of the job on the former leader, after a transfer of leadership."""
+
+import time
+from math import inf
+
+from zraft.client.observe.ready_wait import POLL_S, Statuses
+from zraft.client.transport.status import ask_all
+from zraft.config import Config
+from zraft.job.state.job_state import job_state
+from zraft.job.state.job_words import explain, handover
+from zraft.system.clock import monotonic
+
+CLEANUP_S = 1.0
+"""How long to wait for a follower hook alone. One that takes longer is reported, and goes on."""
+
+
+def await_old_job(config: Config, timeout_s: float | None) -> Statuses:
+    """Wait until the processes of the job that was given up are gone; return the last statuses."""
+    began = monotonic()
+    while True:
+        _, statuses = ask_all(config)
+        if monotonic() - began >= min(timeout_s or inf, patience_s(statuses)):
+            return statuses
+        time.sleep(POLL_S)  # The end of the job is part of the status.
+
+
+def patience_s(statuses: Statuses) -> float:
+    """Return how long the stop of the old job is worth waiting for in all; 0 if it is over, or has failed."""
+    job = job_state(statuses)
+    old = statuses.get(job.facts.lease.node or "")
+    if old is None or old.condition is None or old.host_loss is None:
+        return 0
+    if job.is_blocked or job.is_paused or job.facts.lease.held or old.condition.has_stuck_run:
+        return 0
+    if old.condition.has_unfinished_run:  # zraft may yet have to kill these processes.
+        return old.host_loss.pause_ms / 1_000
+    return CLEANUP_S if old.condition.is_holder or job.facts.lease.power_off is not None else 0
+
+
+def handover_note(statuses: Statuses) -> str:
+    """Return why the new leader does not start the job yet; empty unless it waits for the job's last node."""
+    job = job_state(statuses)
+    holder = job.facts.lease.power_off
+    if holder is None or not holder.is_awaited or job.is_paused or job.stop is not None:
+        return ""
+    words = explain(job) if job.is_blocked else None
+    return (words or handover(job.facts)).line

@@ -1,0 +1,41 @@
+"""Has the standbys run their follower hook after a stop, since something else may have started the service there."""
+
+import time
+from collections.abc import Collection
+
+from zraft.client.observe.ready_wait import POLL_S, Statuses
+from zraft.client.transport.status import ask_all, ask_nodes
+from zraft.config import Config
+from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
+from zraft.wire.requests import CleanUp
+
+_ANSWER_S = 2.0
+
+
+def clean_up_standbys(config: Config, but: NodeId | None, until: float) -> bool:
+    """Have the nodes other than `but` run their hooks, and wait for that; return whether any node was asked.
+
+    The results are in the nodes' statuses afterwards.
+    """
+    config, statuses = ask_all(config)
+    unasked = {name for name in statuses if name != but and _is_busy(statuses, name) is not None}
+    if not unasked:
+        return False
+    busy: Collection[NodeId] = unasked
+    while True:
+        if unasked:
+            replies = ask_nodes(config, CleanUp, nodes=unasked, timeout_s=_ANSWER_S)
+            unasked = {name for name, reply in replies.items() if reply is None}
+        _, statuses = ask_all(config)
+        unasked = {name for name in unasked if statuses.get(name) is not None}
+        busy = [name for name in busy if name in unasked or _is_busy(statuses, name)]
+        if not busy or monotonic() >= until:
+            return True
+        time.sleep(POLL_S)  # The end of the hooks is part of the status.
+
+
+def _is_busy(statuses: Statuses, node: NodeId) -> bool | None:
+    """Return whether a node is running its hooks; None if it is unreachable, or runs none on request."""
+    status = statuses.get(node)
+    return None if status is None or status.condition is None else status.condition.runs_role_hook
