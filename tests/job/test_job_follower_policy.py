@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from zraft.cluster.run_directory import places_and_scripts
 from zraft.config import Config, load
-from zraft.config.effective import Report, Setting, report_of
+from zraft.config.effective import Report, Setting, report_of, with_present_defaults
 from zraft.config.up_options import Additions, steps_of
 from zraft.hooks.programs import hook_settings
 from zraft.job import bundled, compare
@@ -84,12 +85,26 @@ def test_lines_of_the_sample_succeed_with_a_stale_pid_file_and_spare_another_pro
 def of_previous_release(config: Config) -> Report:
     report = report_of(config)
     defaults = {"hooks.follower.on_failure": Setting("retry"), "hooks.on_power_off_failure": Setting("wait")}
+    defaults |= {f"hooks.{event}.sigterm": Setting("all") for event in ("leader", "follower")}
     return replace(report, settings=report.settings | defaults)
 
 
 def test_same_file_is_the_same_job_in_the_previous_release(tmp_path):
     config = configured(tmp_path, "leader: /start, follower: /stop")
     assert compare.warning({"a": report_of(config), "b": of_previous_release(config)}) == ""
+    assert with_present_defaults(of_previous_release(config)) == report_of(config)
+
+
+def test_report_without_a_file_keeps_its_values(tmp_path):
+    report = replace(of_previous_release(configured(tmp_path, "leader: /start, follower: /stop")), file="")
+    assert with_present_defaults(report) == report
+
+
+def test_new_configuration_saves_both_policies(tmp_path):
+    edit = parse_flags("true", "true", None, None, on_follower_failure="retry", on_power_off_failure="wait")
+    file = tmp_path / "cluster.yaml"
+    hooks = load(file, text=NODES + "\n".join(places_and_scripts(edit, file)), env={}).hooks
+    assert (hooks.on_failure_of("follower"), hooks.on_power_off_failure) == ("retry", "wait")
 
 
 def test_policies_that_are_written_differ_from_the_defaults(tmp_path):

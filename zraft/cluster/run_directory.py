@@ -314,6 +314,7 @@ def places_and_scripts(edit: JobEdit, file: Path) -> list[str]:
     """Return the last lines of the configuration in a run directory: its directories, control socket and hooks."""
     job = edit.apply(Job.of(Hooks()))
     given = job.scripts
+    waits_for_lease = job.on_power_off_failure == "wait"
     lines = [
         "storage:",
         "  directory: data",
@@ -322,12 +323,14 @@ def places_and_scripts(edit: JobEdit, file: Path) -> list[str]:
         "supervisor:",
         f"  control: {_CONTROL}",
         "# Without entries here, `zraft cluster up` runs the scripts that come with zraft; /usr/bin/true does nothing.",
-        "hooks:" if given or edit.grace_s or job.stop_grace_ms else "# hooks:",
+        "hooks:" if given or edit.grace_s or job.stop_grace_ms or waits_for_lease else "# hooks:",
     ]
     if edit.grace_s:
         lines.append(f"  grace_ms: {job.grace_ms}")
     if job.stop_grace_ms:
         lines.append(f"  stop_grace_ms: {job.stop_grace_ms}")
+    if waits_for_lease:
+        lines.append("  on_power_off_failure: wait")
     for event in dict.fromkeys(("leader", "follower", *given)):
         if event in given:
             lines.append(f"  {event}: {in_one_line(as_written(given[event], file))}")

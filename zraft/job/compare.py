@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import asdict
 
 from zraft.config import HookCheck, HookProgram, Hooks
-from zraft.config.effective import DEFAULT, Report, Setting
+from zraft.config.effective import Report, Setting, with_present_defaults
 from zraft.config.job.definition import Command, Job, ShellLine, mode_of, settings_in
 from zraft.config.places import RUN_DIRECTORY
 from zraft.config.schema import PROGRAMS
@@ -41,8 +41,6 @@ MAY_DIFFER_BETWEEN_HOSTS = (
     "check_permissions",
 )
 _ENV_FILE_CONTENT = "env_file_content"
-_POLICIES = ("follower.on_failure", "on_power_off_failure")
-"""Their default is ``block``. The previous release reports other defaults, although its file is the same."""
 
 
 def differing_keys(one: Values, other: Values, *, but: Collection[str] = ()) -> list[str]:
@@ -86,7 +84,6 @@ def reported_values(report: Report) -> Values:
     """Return `reported_job` as values by key, with the effective mode, and checksums in place of the variables."""
     job = reported_job(report)
     values = values_of(job)
-    values |= {key: "block" for key in _POLICIES if key in values and _setting(report, key).origin == DEFAULT}
     # Collect the keys that are UNKNOWN if the report lacks them. A version that does not report a stop grace has none.
     names = [name for name in Job.__struct_fields__ if name not in (*PROGRAMS, "stop_grace_ms")]
     for event, script in job.scripts.items():
@@ -129,6 +126,7 @@ class _Host(NamedTuple):
 
     @classmethod
     def of(cls, report: Report) -> "_Host":
+        report = with_present_defaults(report)
         job = reported_job(report)
         # The other hooks have the job's general timeout, unless the reported values name their own.
         timeouts = {f"{event}.timeout_ms": job.timeout_ms for event in job.scripts if event not in ("leader", "check")}

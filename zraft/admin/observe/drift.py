@@ -13,7 +13,7 @@ import msgspec
 
 from zraft.client.transport.status import ask_all, is_removed
 from zraft.config import Config
-from zraft.config.effective import MUST_AGREE, Report, Setting, differences, settings_of
+from zraft.config.effective import MUST_AGREE, Report, Setting, differences, settings_of, with_present_defaults
 from zraft.config.loading import load_file_alone
 from zraft.config.members import with_members
 from zraft.config.up_options import DEFAULT_OF_UP
@@ -75,7 +75,7 @@ def file_warnings(
         # The options for which the command would print another value than the node runs with.
         misleading = {key for key, _, _ in differences(report.settings, own) if key.startswith(f"{shown}.")}
         found[name] = []
-        for key, runs, wanted in differences(report.settings, written):
+        for key, runs, wanted in differences(with_present_defaults(report).settings, written):
             only_replaces_default = runs.beats_file and not wanted.is_from_file
             if only_replaces_default and key not in misleading:
                 continue
@@ -83,7 +83,7 @@ def file_warnings(
                 found[name].append(_describe(key, runs, wanted, report))
         found[name] += [
             f"{key}: runs with {runs}; {wanted} comes from {wanted.origin} in this shell"
-            for key, runs, wanted in differences(report.settings, own)
+            for key, runs, wanted in differences(with_present_defaults(report).settings, own)
             if key in misleading and wanted.beats_file
         ]
     return found
