@@ -18,7 +18,7 @@ def held(event: str, command: tuple[str, ...], *, may_exit: bool = False, **fiel
 
 
 def test_leader_hook_moves_the_settings_of_its_command_out_of_the_order() -> None:
-    options = {"signals_main": True, "watches_daemon": True, "ends_at_failure": True, "daemon_within_ms": 5}
+    options = {"signals_main": True, "ends_at_failure": True, "daemon_within_ms": 5}
     order = held("leader", ("job",), may_exit=True, stop_signal=signal.SIGINT, **options)
     assert json.loads(setting_text(order["env"])) == {
         "user": USER,
@@ -28,14 +28,13 @@ def test_leader_hook_moves_the_settings_of_its_command_out_of_the_order() -> Non
         "may_fail": False,
         "signals_group": False,
         "signals_main": True,
-        "watches_daemon": True,
         "reports_failure": True,
         "stop_grace_ms": 900,
         "daemon_within_ms": 5,
         "stop_signal": signal.SIGINT,
     }
     assert (order["user"], order["cwd"], order["timeout_ms"], order["signals_group"]) == (None, "/", None, True)
-    assert order.keys().isdisjoint({"stop_signal", "watches_daemon", "ends_at_failure"})
+    assert order.keys().isdisjoint({"stop_signal", "ends_at_failure"})
     assert order["env"]["PATH"] == "/bin"
     assert "A" not in order["env"]
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.hooks.holder_rig import HOLDER
 from tests.hooks.hooks_rig import await_gone, run_order
-from tests.hooks.scheduler_rig import BOTH, cleaned, established, following, scheduler
+from tests.hooks.scheduler_rig import BOTH, cleaned, established, scheduler
 from tests.support.awaiting import alive
 from zraft import config
 from zraft.config.job.definition import Mode
@@ -56,24 +56,15 @@ def launched():
     return hooks
 
 
-@pytest.mark.parametrize(("lasts_ms", "is_lost"), [(TIMEOUT_MS - 1, False), (TIMEOUT_MS, True)])
-def test_processes_count_as_lost_only_if_they_outlived_the_timeout(lasts_ms, is_lost):
+@pytest.mark.parametrize(("daemon_exit", "is_lost"), [(None, False), (0, True)])
+def test_processes_count_as_lost_unless_they_were_helpers(daemon_exit, is_lost):
     hooks = launched()
     hooks.report_now(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
     assert not hooks.leader_hook.leftovers.warning
-    hooks.now_ms += lasts_ms
-    hooks.ended(2)
+    hooks.report_now(kind="ended", seq=2, exit_code=0, signal=None, reason="exit", daemon_exit=daemon_exit)
+    assert not hooks.last_run(0).daemon_crash
     assert hooks.leader_hook.has_lost_processes is is_lost
     hooks.node_condition.check_changed(CheckResult(passed_after_loss=2))
-    assert not hooks.leader_hook.has_lost_processes
-
-
-def test_daemon_that_a_handover_ends_is_not_lost():
-    hooks = launched()
-    hooks.report_now(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
-    hooks.now_ms += 10 * TIMEOUT_MS
-    hooks.observe_now(following(2))
-    hooks.ended(2, 0, "replaced")
     assert not hooks.leader_hook.has_lost_processes
 
 

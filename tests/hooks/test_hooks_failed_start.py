@@ -19,6 +19,7 @@ from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.guard import run as run_module
 from zraft.hooks.guard.protocol import KEEPER_WAIT_MS
 from zraft.hooks.programs import Program, RunContext, run_order
+from zraft.system import process_tree
 from zraft.system.process_tree import Exit
 
 LAUNCH = "setsid sleep 600 >/dev/null 2>&1 & echo $!"
@@ -138,20 +139,18 @@ def test_ignored_failure_leaves_the_daemon(guard):
 @pytest.mark.processes
 @pytest.mark.parametrize("has_address", [False, True])
 @pytest.mark.parametrize(
-    ("start", "ending", "crash"),
+    ("start", "ending", "code"),
     [
         (DAEMON, "os._exit(3)", 3),
-        (TWICE_FORKED, "os._exit(3)", 3),
+        (TWICE_FORKED, "os._exit(255)", 255),
         (DAEMON, "os.kill(os.getpid(), 9)", -9),
         (DAEMON, "os._exit(0)", None),
-        (DAEMON, "os._exit(255)", None),
-        ("pass", "os._exit(7)", None),
-        ("os.setpgid(0, 0)", "os._exit(7)", None),
-        (f"{DAEMON}; os.fork() and os._exit(3)", "os._exit(0)", None),
+        ("pass", "os._exit(7)", 7),
+        ("os.fork() and (time.sleep(0.3), os._exit(3))", "os._exit(0)", 3),
     ],
-    ids=["error", "forked twice", "killed", "success", "ssh master", "helper", "helper in a group", "not the last"],
+    ids=["error", "forked twice", "killed", "helper", "same session", "a helper outlives it"],
 )
-def test_only_the_failure_of_a_last_daemon_is_a_crash(guard, start, ending, crash, has_address):
+def test_end_of_the_last_process_is_reported_unless_all_were_helpers(guard, start, ending, code, has_address):
     """Gunicorn --daemon exits with 0 although the application cannot load (benoitc/gunicorn#78)."""
     guard.process.tell(order(sys.executable, "-S", "-c", LEAVES, start, "0.6", ending, has_address=has_address))
     if has_address:
@@ -159,7 +158,7 @@ def test_only_the_failure_of_a_last_daemon_is_a_crash(guard, start, ending, cras
         reports = [each["holder"] for each in guard.reports if "holder" in each]
     else:
         reports = [guard.until("ended", seq=1, exit_code=0)]
-    assert [each["daemon_crash"] for each in reports if "daemon_crash" in each] == ([] if crash is None else [crash])
+    assert [each["daemon_exit"] for each in reports if "daemon_exit" in each] == ([] if code is None else [code])
 
 
 @pytest.mark.processes
@@ -167,7 +166,7 @@ def test_daemon_that_zraft_ends_has_not_crashed(guard):
     guard.process.tell(order("/bin/sh", "-c", LAUNCH))
     guard.until("exited", seq=1)
     guard.end()
-    assert "daemon_crash" not in guard.until("ended", seq=1)
+    assert "daemon_exit" not in guard.until("ended", seq=1)
 
 
 @pytest.mark.processes
@@ -201,6 +200,36 @@ def test_keeper_that_can_open_no_file_leaves_the_program_running(guard, tmp_path
     assert guard.lines(1)[-1] == "stopped"
 
 
+@pytest.mark.parametrize(
+    ("exits", "code"),
+    [
+        ([(4_999, 0)], None),
+        ([(5_000, 0)], 0),
+        ([(10, 3)], 3),
+        ([(10, 3), (20, 0)], 3),
+        ([(10, 3), (5_000, 0)], 0),
+        ([(9_000, 0, 3, 0)], 3),
+    ],
+)
+def test_only_an_exit_with_0_within_5_s_of_the_hook_does_not_count(monkeypatch, exits, code):
+    """Each item of `exits` has the time since the hook's exit, and the codes of the processes that end then."""
+    clock = Mock(return_value=0)
+    family = Mock(living_groups=list, knows_only_groups=lambda: False)
+    monkeypatch.setattr(process_tree, "boot_ms", clock)
+    monkeypatch.setattr(process_tree, "family", family)
+    tree = process_tree.ProcessTree(1)
+    clock.return_value = 60_000
+    family.ended_children.return_value = [(1, 0), (None, 0)]
+    tree.reap()
+    for number, (after_ms, *codes) in enumerate(exits, 1):
+        assert tree.daemon_exit is None
+        clock.return_value = 60_000 + after_ms
+        others = [(None, 0)] if number < len(exits) else []
+        family.ended_children.return_value = [(2, each << 8) for each in codes] + others
+        tree.reap()
+    assert tree.daemon_exit == code
+
+
 def started(**changed):
     hooks = cleaned(scheduler(BOTH | {"leader": Program(("/start",), **changed)}))
     hooks.observe_now(established(1))
@@ -209,7 +238,7 @@ def started(**changed):
 
 
 def daemon_crashes(hooks):
-    hooks.report_now(kind="ended", seq=2, exit_code=0, signal=None, duration_ms=1, reason="exit", daemon_crash=-9)
+    hooks.report_now(kind="ended", seq=2, exit_code=0, signal=None, duration_ms=1, reason="exit", daemon_exit=-9)
 
 
 def test_crashed_daemon_is_lost_until_a_check_passes():
@@ -227,16 +256,6 @@ def test_crash_of_a_run_that_the_node_has_given_up_does_not_count():
     hooks.observe_now(following(2))
     daemon_crashes(hooks)
     assert not hooks.last_run(0).has_lost_processes
-
-
-@pytest.mark.parametrize(("lasts_ms", "runs_follower_hook"), [(10, True), (60_000, False)])
-def test_crash_does_not_change_how_a_restart_stops_the_service(lasts_ms, runs_follower_hook):
-    hooks = started(timeout_ms=60_000, is_mode_given=False)
-    hooks.report_now(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
-    hooks.now_ms += lasts_ms
-    daemon_crashes(hooks)
-    assert hooks.last_run(0).has_lost_processes
-    assert hooks.leader_hook.is_start_script is runs_follower_hook
 
 
 def test_warning_names_the_program_that_the_job_waits_for():

@@ -31,7 +31,7 @@ DISPLAYS = [
     (situations.slow_start, "starting", "n1", "DEGRADED", "is not ready", "is not ready", "is not ready", "starting"),
     (situations.crashed, "failing", "n1", "FAILING", "fails on n1", "job failed", "Failed on n1", "failed"),
     (situations.failing_check, "failing", "n1", "FAILING", "check fails", "check fails", "check fails", "failed"),
-    (situations.lost_processes, "degraded", "n1", "DEGRADED", "are gone", "job lost", "are gone", "ready"),
+    (situations.lost_processes, "degraded", "n1", "DEGRADED", "are gone", "job lost", "are gone", "failed"),
     (situations.cut, "waiting", None, "DEGRADED", "job may be down", "waiting for", "job may be down", None),
     (situations.stopped, "stopped", None, "DEGRADED", "(migration)", "is stopped", "zraft job start", None),
     (situations.lost_in_pause, "unknown", None, "FAILING", "unreachable", "n1 is unreachable", "unreachable", None),

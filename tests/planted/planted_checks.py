@@ -116,7 +116,7 @@ CHECKS = {
     "pair-restart": Check(
         _pytest(
             "tests/replica/job/test_replica_pair_restart.py",
-            *(f"tests/hooks/test_hooks_{each}.py" for each in ("daemons", "last_cleanup")),
+            *(f"tests/hooks/test_hooks_{each}.py" for each in ("daemons", "failed_start", "last_cleanup")),
             "-m",
             "not processes",
         ),

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from zraft.floating_ip.command_line import PREFIX
-from zraft.system.process_tree import describe_crash
+from zraft.system.process_tree import describe_exit
 
 CHANNEL = "_ZRAFT_REPORTS"
 Report = Mapping[str, Any]
@@ -51,8 +51,8 @@ def _words(report: Report) -> str:  # noqa: PLR0911 - a return for each report
             return f"the command has exited with 0 after {report['duration_ms']} ms{rest}"
         case "left":
             return f"the command has exited, but left process {', '.join(map(str, report['pids']))}"
-        case "crashed":
-            return f"the command's daemon has crashed: {describe_crash(report['daemon_crash'])}"
+        case "daemon_ended":
+            return f"the command's last process has ended: {describe_exit(report['daemon_exit'])}"
         case "lost":
             return "an address was lost, so the command gets only the short grace period"
         case _:

@@ -60,7 +60,7 @@ class Service:
     """Until when the processes of a failed hook may exit by themselves."""
     _has_reported = False
     """Whether leftover processes were reported, so that their end must be reported too."""
-    _has_reported_crash = False
+    _has_reported_loss = False
     _is_ending = False
     """Whether `end` was called."""
     _is_terminated = False
@@ -94,8 +94,7 @@ class Service:
         if pid == 0:
             self._begin_as_child(parent)
         family.follow(pid)
-        watches_daemon = self._setting.get("watches_daemon", False)
-        self._tree = ProcessTree(pid, self._stop_signal, self._signal_to, self._command, watches_daemon=watches_daemon)
+        self._tree = ProcessTree(pid, self._stop_signal, self._signal_to, self._command)
         if timeout_ms and self._setting.get("may_exit"):  # The guard's limit would also end the addresses.
             self._timeout_at = boot_ms() + timeout_ms
 
@@ -238,10 +237,11 @@ class Service:
 
     def _report(self, now: float) -> None:
         """Tell the node what its guard cannot see: the exit of the command, and what becomes of leftovers."""
+        code = self._tree.daemon_exit if self._setting.get("may_exit") else None
         is_being_stopped = signal.SIGTERM in signal.sigpending()  # The keeper may have signalled the daemon too.
-        if self._tree.daemon_crash is not None and not (self._has_reported_crash or is_being_stopped):
-            self._has_reported_crash = True
-            self._reports.send({"kind": "crashed", "daemon_crash": self._tree.daemon_crash})
+        if code is not None and not (self._has_reported_loss or is_being_stopped):
+            self._has_reported_loss = True
+            self._reports.send({"kind": "daemon_ended", "daemon_exit": code})
         if now >= self._report_at:
             # The exit is reported once. If processes are left, their end is reported later.
             self._report_at, self._has_reported = inf, self.has_processes

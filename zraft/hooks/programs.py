@@ -398,7 +398,6 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
     if event == "leader" and program.mode is Mode.SERVICE:
         order["daemon_within_ms"] = settings.restart_policy.daemon_within_ms
     elif event == "leader":
-        order["watches_daemon"] = True
         order["ends_at_failure"] = program.on_failure is not OnFailure.IGNORE
     else:
         order["names_programs"] = True

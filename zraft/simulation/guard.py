@@ -344,7 +344,7 @@ class SimulatedGuard:
         """Whether the job is in a planned stop that has not been cut short."""
         return self._queue.active is not None and self._ending == FINISH and not self._killed
 
-    def _ended(self, order: RunOrder, why: str, exit_code: int | None) -> object:
+    def _ended(self, order: RunOrder, why: str, exit_code: int | None, **more: int) -> object:
         """Record and report the end of a hook. `exit_code` is None if a signal has ended it."""
         if self._killed or self._queue.active is not order:
             return STALE
@@ -353,7 +353,7 @@ class SimulatedGuard:
         self._scripts.ended(self, order["event"])
         self._checker.ended(order["event"], exit_code, now_ms)
         signal = None if by_itself else 15  # SIGTERM
-        result = {"exit_code": exit_code, "signal": signal, "duration_ms": self._lasted_ms}
+        result = {"exit_code": exit_code, "signal": signal, "duration_ms": self._lasted_ms, **more}
         self._report({"kind": "ended", "seq": order["seq"], **result, "reason": why, "late_ms": 0})
         self._queue.ended(RunEnd(exit_code, is_done=by_itself, has_exited=by_itself), now_ms)
         return self._turn()

@@ -6,7 +6,6 @@ number stands for a process group.
 """
 
 import os
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -107,28 +106,6 @@ def own_children() -> list[int]:
     with suppress(OSError, MemoryError):  # The caller looks again, and a shortage passes.
         return procfs.children(os.getpid())
     return []
-
-
-def can_see_sessions() -> bool:
-    """Return whether `ended_children_with_sessions` works: this process adopts orphans, and can peek at their exits."""
-    return not knows_only_groups() and hasattr(os, "waitid")
-
-
-def ended_children_with_sessions() -> Iterator[tuple[int | None, int, int]]:
-    """Yield as `ended_children` does, and add the session that each child had at its exit. For Linux."""
-    if sys.platform != "linux":
-        raise NotImplementedError("only Linux has subreapers")
-    while True:
-        try:
-            ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-        except ChildProcessError:
-            return
-        if ended is None:
-            yield None, 0, 0
-            return
-        session = os.getsid(ended.si_pid)  # A process keeps its session until it is collected.
-        pid, status = os.waitpid(ended.si_pid, 0)
-        yield pid, status, session
 
 
 def ended_children(also: int = 0) -> Iterator[tuple[int | None, int]]:

@@ -6,7 +6,7 @@ So the tree consists of all descendants of the calling process; see `family`. Ti
 
 import os
 import signal
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from enum import StrEnum, auto
 from math import inf
 from typing import NamedTuple
@@ -19,8 +19,8 @@ LEFT_AFTER_MS = 100.0
 """How long after the command's exit its processes count as left behind. Those of a pipeline exit one by one."""
 LINGER_MS = 1_000.0
 """How long the processes of a failed leader hook may take to exit by themselves. A log filter needs that time."""
-SSH_MASTER_EXIT = 255
-"""The exit code of an idle SSH master, which has a session of its own as a daemon does."""
+HELPER_MS = 5_000.0
+"""A process that exits with 0 this soon after its command was only a helper, as in ``curl ... &``."""
 LOOK_MS = 20.0
 """How often to look for processes whose turn for the stop signal has come. Only the exit of a child causes SIGCHLD."""
 KILL_PAUSE_LOWER_MS = 20.0
@@ -66,7 +66,7 @@ class Exit(NamedTuple):
         return self.code == 0 and self.lasted_ms < within_ms
 
 
-def describe_crash(code: int) -> str:
+def describe_exit(code: int) -> str:
     """Return how a daemon has ended, given a code as in `Exit.code`."""
     return f"killed by signal {-code}" if code < 0 else f"exit code {code}"
 
@@ -75,9 +75,7 @@ class ProcessTree:
     """The child `pid`, which has just been forked, and its descendants.
 
     Unless `signal_to` is ``ALL``, some processes get `stop_signal` late, so that a worker can wait for its task.
-    `command` has the words that the child runs.
-    With `watches_daemon`, the tree notes a `daemon_crash`. No method waits: call `act` and `reap` at `due_ms` and after
-    SIGCHLD.
+    `command` has the words that the child runs. No method waits: call `act` and `reap` at `due_ms` and after SIGCHLD.
 
     To end the tree, call `terminate` for the stop signal, and `kill_at` for the time of SIGKILL. The processes that
     `terminate` leaves out are *spared*, and `act` signals them when their turn has come. As in kill(2), ``-pid`` is the
@@ -90,8 +88,6 @@ class ProcessTree:
         stop_signal: int = signal.SIGTERM,
         signal_to: SignalTo = SignalTo.ALL,
         command: Sequence[str] = (),
-        *,
-        watches_daemon: bool = False,
     ) -> None:
         self.pid = pid
         self.stop_signal = stop_signal
@@ -100,18 +96,12 @@ class ProcessTree:
         """None until `reap` has collected the command itself."""
         self.is_gone = False
         """Whether `reap` has found that no process is left."""
-        self.daemon_crash: int | None = None
-        """How the daemon has crashed, as in `Exit.code`; None if it has not.
-
-        A daemon has crashed if it was the last process of a command that had exited with 0, had a session of its own,
-        and ended by a signal or with an error other than `SSH_MASTER_EXIT`. Once this tree has sent a signal, no end
-        counts as a crash.
-        """
+        self._counted_code: int | None = None
+        """How the newest process has ended that outlived the command, and was no helper."""
         # Where only the group is known, the programs behind a shell can be reached only through that.
         self._signal_to = SignalTo.ALL if signal_to is SignalTo.GROUP and family.knows_only_groups() else signal_to
         self._own_shell = [*command[:3]] if [*command[:2]] == [SHELL, "-c"] else None
         """The first words of the shell that runs the user's line; None if the command is no such line."""
-        self._watches_daemon = watches_daemon and family.can_see_sessions()
         self._is_terminated = False
         self._has_spared_others = False
         """Whether some processes may still have to get the stop signal."""
@@ -123,6 +113,16 @@ class ProcessTree:
     def is_killed(self) -> bool:
         """Whether SIGKILL has been sent."""
         return self._rounds.began
+
+    @property
+    def daemon_exit(self) -> int | None:
+        """How the processes have ended that a command left at its exit with 0, as in `Exit.code`.
+
+        It is None while any is left, if all were helpers, and once this tree has sent a signal.
+        """
+        has_succeeded = self.exit is not None and self.exit.code == 0
+        was_signalled = self._is_terminated or self.is_killed
+        return self._counted_code if self.is_gone and has_succeeded and not was_signalled else None
 
     @property
     def due_ms(self) -> float:
@@ -189,12 +189,11 @@ class ProcessTree:
 
     def reap(self) -> Exit | None:
         """Collect the processes that have exited; return the exit of the command if it is among them."""
-        # First collect all children that have exited. A pid of None says that others are still running.
         found = None
         has_children = False
-        crash = None
-        for pid, status, is_daemon in self._ended_children():
-            if pid is None:
+        codes = []
+        for pid, status in family.ended_children():
+            if pid is None:  # Other children are still running.
                 has_children = True
                 continue
             self._signalled.discard(pid)
@@ -202,24 +201,19 @@ class ProcessTree:
             if pid == self.pid and self.exit is None:  # Later, another descendant may have its number.
                 found = Exit(code, boot_ms() - self.started_ms)
                 self.exit = found
-            elif is_daemon and code not in (0, SSH_MASTER_EXIT):
-                crash = code
+            else:
+                codes.append(code)
+        was_gone = self.is_gone
         self.is_gone = not has_children and not family.living_groups()
-        has_succeeded = self.exit is not None and self.exit.code == 0
-        was_signalled = self._is_terminated or self.is_killed
-        if crash is not None and self.is_gone and has_succeeded and not was_signalled:
-            self.daemon_crash = crash
+        if self.is_gone and not was_gone and family.knows_only_groups():
+            codes.append(0)  # Init has collected them, so their codes are unknown.
+        if self.exit is not None:
+            is_early = boot_ms() < self.started_ms + self.exit.lasted_ms + HELPER_MS
+            # Among processes that have ended together, a failure tells the most.
+            self._counted_code = max(
+                (code for code in codes if code or not is_early), key=bool, default=self._counted_code
+            )
         return found
-
-    def _ended_children(self) -> Iterator[tuple[int | None, int, bool]]:
-        """Yield as `family.ended_children` does, and add whether the child is a watched daemon."""
-        if not self._watches_daemon:
-            for pid, status in family.ended_children():
-                yield pid, status, False
-            return
-        sessions_of_command = (self.pid, os.getsid(0))  # It leads a session, or shares that of this process.
-        for pid, status, session in family.ended_children_with_sessions():
-            yield pid, status, session not in sessions_of_command
 
     def _terminate_main(self) -> None:
         """Signal the children that have not got the signal yet. An orphan becomes a child of this process."""

@@ -8,20 +8,20 @@ from zraft.hooks.programs import Program
 from zraft.hooks.running.guard_reports import Ended
 
 
-def leader_whose_hook_has_ended(mode, daemon_crash):
+def leader_whose_hook_has_ended(mode, daemon_exit):
     cluster = VirtualCluster(1, office=True)
     cluster.programs = {"leader": Program(("/start",), 30_000 if mode is Mode.ONESHOT else None, mode)}
     node = cluster.start().led()
     cluster.until(lambda: node.guard.running == "leader")
     seq = node.scheduler.runs.leader_run
-    node.replica.guard_reported(Ended(seq=seq, exit_code=0, duration_ms=1, reason="exit", daemon_crash=daemon_crash))
+    node.replica.guard_reported(Ended(seq=seq, exit_code=0, duration_ms=1, reason="exit", daemon_exit=daemon_exit))
     node.turn()
     return node
 
 
 @pytest.mark.parametrize("mode", [Mode.ONESHOT, Mode.ANY])
 def test_crashed_daemon_can_be_restarted(mode):
-    node = leader_whose_hook_has_ended(mode, daemon_crash=-9)
+    node = leader_whose_hook_has_ended(mode, daemon_exit=-9)
     placement = node.replica.placement
     assert placement.why_no_restart(node.term) == ""
     seq = placement.restart_script()
@@ -30,5 +30,5 @@ def test_crashed_daemon_can_be_restarted(mode):
 
 @pytest.mark.parametrize("mode", [Mode.ONESHOT, Mode.ANY])
 def test_service_that_may_be_up_is_not_started_twice(mode):
-    node = leader_whose_hook_has_ended(mode, daemon_crash=None)
+    node = leader_whose_hook_has_ended(mode, daemon_exit=None)
     assert "no follower hook stops it" in node.replica.placement.why_no_restart(node.term)

@@ -22,7 +22,7 @@ from zraft.admin.job.start import default_watch_s
 from zraft.admin.observe import drift
 from zraft.admin.observe.leader import find_leader
 from zraft.client.observe.finish_watch import GOES_ON, FinishWatch
-from zraft.client.observe.ready_wait import POLL_S, Statuses, awaited_run, default_timeout_s
+from zraft.client.observe.ready_wait import POLL_S, Statuses, awaited_run, default_timeout_s, loss_text
 from zraft.client.transport.leader_request import read_result
 from zraft.client.transport.status import ask_all, ask_nodes, ask_statuses, refuse_old_leader
 from zraft.config import Config
@@ -164,7 +164,7 @@ def why_not_restarted(before: Status, seq: int, now: Status, note: Callable[[str
         last_lines = report.script_lines if report else ()
         for line in last_lines:
             note(f"{now.node} | {one_line(line)}")
-        why = run.why_not_ready or f"its daemon crashed ({run.daemon_crash})"
+        why = run.why_not_ready or loss_text(run)
         raise ZraftError(f"the restarted job failed on {now.node}: {why}")
     if (now.pid, now.term, now.leader) != (before.pid, before.term, before.node):
         raise ZraftError(f"{now.node} has stopped leading during the restart; see zraft status")

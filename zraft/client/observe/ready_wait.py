@@ -27,7 +27,7 @@ from zraft.text import one_line
 from zraft.wire.fitness import fault_of
 from zraft.wire.readiness import Readiness
 from zraft.wire.requests import Status
-from zraft.wire.script_lease import RunState
+from zraft.wire.script_lease import RunState, ScriptRun
 from zraft.wire.sides import leading
 
 POLL_S = 0.1
@@ -85,8 +85,8 @@ def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Await
 
 def _progress(run: Run, status: Status) -> Awaited:
     """Return how far the current run has come, given the status of its node."""
-    if run.told.daemon_crash:
-        return _after_daemon_crash(run, status)
+    if run.told.has_lost_processes:
+        return _after_loss(run, status)
     if run.readiness is not Readiness.READY:
         text = f"the job is still starting on {run.node}: {run.why_not_ready}"
         return Awaited(Readiness.STARTING, text, run.node)
@@ -95,13 +95,18 @@ def _progress(run: Run, status: Status) -> Awaited:
     return Awaited(Readiness.READY, f"the job is ready on {run.node}", run.node)
 
 
-def _after_daemon_crash(run: Run, status: Status) -> Awaited:
-    """Return the failure of a run whose daemon has crashed, unless a health check may still pass."""
-    crash = f"its daemon crashed ({run.told.daemon_crash})"
+def loss_text(run: ScriptRun) -> str:
+    """Return what has become of the processes of a run that `has_lost_processes`."""
+    return f"its daemon crashed ({run.daemon_crash})" if run.daemon_crash else "all its processes are gone"
+
+
+def _after_loss(run: Run, status: Status) -> Awaited:
+    """Return the failure of a run whose daemon is gone, unless a health check may still pass."""
+    loss = loss_text(run.told)
     if status.outage is not None and status.outage.has_check:
-        text = f"the job is not ready on {run.node}: {crash}, and its health check has not passed since"
+        text = f"the job is not ready on {run.node}: {loss}, and its health check has not passed since"
         return Awaited(Readiness.STARTING, text, run.node)
-    return Awaited(Readiness.FAILED, f"the job failed on {run.node}: {crash}", run.node)
+    return Awaited(Readiness.FAILED, f"the job failed on {run.node}: {loss}", run.node)
 
 
 def _has_failed_within(run: Run, waited_ms: float) -> bool:

@@ -5,8 +5,6 @@ and has not begun to end it. A *daemon* is a process that the hook leaves behind
 is *lost*. With floating IPs, the user's command runs as a child of the *address holder*, ``zraft-floating-ip``.
 """
 
-from math import inf
-
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.last_run import LastRun, ending
 from zraft.hooks.deciding.leftovers import Leftovers
@@ -52,9 +50,7 @@ class LeaderHook:
             return True
         if self._settings.spares_daemon("follower"):
             return self.awaits("follower")
-        had_lasting_daemon = self.has_lost_processes and self.leftovers.has_outlived_timeout
-        has_left_processes = self.leftovers.has_processes or had_lasting_daemon
-        return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
+        return self._life.state is State.SERVING and self.last.has_done_its_work and not self.leftovers.has_processes
 
     def awaits(self, cleanup: str) -> bool:
         """Return whether the hook has exited with 0, and what it has left gets no signal before this cleanup hook."""
@@ -73,8 +69,7 @@ class LeaderHook:
         # With floating IPs, zraft-floating-ip wraps the command, and only that wrapper sees the command's processes.
         holder_report = self.last.address_holder_report(report) if run.event == "leader" else None
         if is_current:
-            is_past_timeout = now_ms >= self.last.started_at + (program.timeout_ms or inf)
-            self.leftovers.look_for_loss(report.seq, holder_report or report, is_past_timeout=is_past_timeout)
+            self.leftovers.look_for_loss(report.seq, holder_report or report)
         self.leftovers.reported(run.event, program, holder_report or report)
         return output
 

@@ -9,8 +9,8 @@ from zraft.config.job.definition import Mode
 from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.hooks.programs import Program
 from zraft.hooks.running.guard_reports import Ended, Exited, RunReport
-from zraft.hooks.running.holder_reports import DaemonCrashed, HolderReport, ProcessesGone, ProcessesLeft
-from zraft.system.process_tree import describe_crash
+from zraft.hooks.running.holder_reports import DaemonEnded, HolderReport, ProcessesGone, ProcessesLeft
+from zraft.system.process_tree import describe_exit
 from zraft.text import one_line
 
 START_IT_ELSEWHERE = "Start that program outside of the hook, for example through the service manager"
@@ -24,14 +24,9 @@ class Leftovers:
     warning = ""
     """For ``zraft status``; empty unless a hook should not have left those processes."""
     lost_run = 0
-    """The newest `leader` run whose daemon is gone: it has crashed, or has exited after the hook's timeout.
-
-    Other processes that exit within that timeout are only helpers.
-    """
-    has_outlived_timeout = False
-    """Whether the processes of `lost_run` have lasted longer than the hook's timeout."""
+    """The newest `leader` run whose daemon is gone; see `ProcessTree.daemon_exit`."""
     crash = ""
-    """How the daemon of `lost_run` has crashed, such as ``exit code 3``; empty if it has not."""
+    """How the daemon of `lost_run` has ended, such as ``exit code 3``; empty if it has exited with 0."""
 
     def reported(self, event: str, program: Program, report: RunReport | HolderReport) -> None:
         """Handle a report about a run of the hook of `event`, from the guard or from the holder of floating IPs."""
@@ -46,21 +41,11 @@ class Leftovers:
                 self.has_processes = False
                 self.warning = ""
 
-    def look_for_loss(self, seq: int, report: RunReport | HolderReport, *, is_past_timeout: bool) -> None:
-        """Note if a report about the `leader` run in effect says that its daemon is gone. Call it before `reported`."""
-        if isinstance(report, Ended | DaemonCrashed) and report.daemon_crash is not None:
-            self._lose(seq)
-            self.crash = describe_crash(report.daemon_crash)
-        if isinstance(report, Ended | ProcessesGone) and self.has_processes and is_past_timeout:
-            self._lose(seq)
-            self.has_outlived_timeout = True
-
-    def _lose(self, seq: int) -> None:
-        """Make this run the `lost_run`, and forget the details of an earlier one."""
-        if seq != self.lost_run:
+    def look_for_loss(self, seq: int, report: RunReport | HolderReport) -> None:
+        """Note if a report about the `leader` run in effect says that its daemon is gone."""
+        if isinstance(report, Ended | DaemonEnded) and report.daemon_exit is not None:
             self.lost_run = seq
-            self.has_outlived_timeout = False
-            self.crash = ""
+            self.crash = describe_exit(report.daemon_exit) if report.daemon_exit else ""
 
 
 def processes_text(pids: Sequence[int], programs: Sequence[str] = ()) -> str:

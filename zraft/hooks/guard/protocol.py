@@ -8,7 +8,7 @@ Orders, from the node to the guard. Times are in milliseconds of `zraft.system.c
 
 =======  =====================================================================================================
 run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, office, follows, afterwards, retries,
-         is_service, daemon_within_ms, signals_group, signals_main, stop_signal, ends_at_failure, watches_daemon,
+         is_service, daemon_within_ms, signals_group, signals_main, stop_signal, ends_at_failure,
          names_programs, needs_clean_stop, spares_daemon, exit_code_stands:
          run `argv` once no earlier hook is left. These may be null: `user` (the user
          of the node), `timeout_ms`, and `follows`, the ``leader`` run that this run cleans up after. The following
@@ -21,8 +21,8 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
          it exits with 0 before `daemon_within_ms`; `signals_main`, whether a process is signalled only once its parent
          has exited; `signals_group`, the same, except that the signal passes through all shells;
          `stop_signal`, the number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with
-         an error soon ends the other processes; and `watches_daemon` and `names_programs`, which ask for the fields
-         `daemon_crash` and `programs` in reports. With `needs_clean_stop`, the lease of a ``leader`` run is released
+         an error soon ends the other processes; and `names_programs`, which asks for the field
+         `programs` in reports. With `needs_clean_stop`, the lease of a ``leader`` run is released
          only after a cleanup has succeeded, and the peers get signs of life meanwhile. A cleanup with that
          field must succeed before the lease that it closes is released. A cleanup with `spares_daemon` runs before the
          processes of a leader hook that has exited with 0 get their signal. With `exit_code_stands`, a hook that has
@@ -62,10 +62,10 @@ exited    seq, exit_code, signal, duration_ms, left, programs, at_ms: the hook h
           processes are left. `programs` has the names of the topmost ones; if those change, the report is repeated
 stuck     seq, pids, at_ms: processes of the hook that SIGKILL has not ended yet; `ended` waits for them
 ended     seq, exit_code, signal, duration_ms, reason, late_ms, cut_short, needed_sigkill, ended_leftovers,
-          daemon_crash, at_ms: no process of the hook is left. Exit code or signal is null, or both if unknown. `reason`
+          daemon_exit, at_ms: no process of the hook is left. Exit code or signal is null, or both if unknown. `reason`
           is exit, or why the hook was killed: end, replaced, timeout, deadline, stop, node_died, keeper_died, finish,
           fault. `late_ms`: how long after its deadline it was ended. `cut_short` is present only if another reason has
-          replaced finish, and `daemon_crash` only if the hook's daemon has crashed: it is the exit code, or the
+          replaced finish, and `daemon_exit` only if the hook's daemon is gone: it is the exit code, or the
           negative signal. Two more are present only if true: `needed_sigkill`, and `ended_leftovers` for such a timeout
           with `exit_code_stands`
 skipped   seq, reason, at_ms: the run was never started: newer, end, deadline, stop, or done (by the guard itself)
@@ -130,7 +130,6 @@ class RunOrder(TypedDict):
     signals_main: NotRequired[bool]
     stop_signal: NotRequired[int]
     ends_at_failure: NotRequired[bool]
-    watches_daemon: NotRequired[bool]
     names_programs: NotRequired[bool]
     needs_clean_stop: NotRequired[bool]
     spares_daemon: NotRequired[bool]
@@ -171,12 +170,11 @@ SCRIPT_OPTIONS = (
     "signals_main",
     "stop_signal",
     "ends_at_failure",
-    "watches_daemon",
     "names_programs",
     "exit_code_stands",
 )
 """The optional fields of a run that the guard passes on to the keeper."""
-_OPTIONAL_IN_REPORTS = ("links", "cut_short", "daemon_crash", "needed_sigkill", "ended_leftovers")
+_OPTIONAL_IN_REPORTS = ("links", "cut_short", "daemon_exit", "needed_sigkill", "ended_leftovers")
 _OPTIONAL = {"retries", "needs_clean_stop", "spares_daemon", *SCRIPT_OPTIONS, *_OPTIONAL_IN_REPORTS}
 """Fields that may be left out."""
 HOLDER_CHANNEL = "_ZRAFT_REPORTS"
@@ -294,7 +292,7 @@ _HOLDER_FIELDS: Kinds = {
     "succeeded": {"duration_ms": _is_integer, "has_processes": _is_flag},
     "left": {"pids": _is_pids},
     "gone": {"were_killed": _is_flag},
-    "crashed": {"daemon_crash": _is_exit_status},
+    "daemon_ended": {"daemon_exit": _is_exit_status},
     "lost": {},
 }
 HOLDER_REPORTS: Kinds = {kind: {**fields, "line": _is_line} for kind, fields in _HOLDER_FIELDS.items()}
@@ -330,7 +328,7 @@ _RUN_REPORTS: Kinds = {
         "cut_short": _is_flag,
         "needed_sigkill": _is_flag,
         "ended_leftovers": _is_flag,
-        "daemon_crash": _is_exit_status,
+        "daemon_exit": _is_exit_status,
     },
     "failed": {"seq": _is_integer, "exit_code": _is_integer_or_null, "reason": _is_line},
     "skipped": {"seq": _is_integer, "reason": _is_text},
@@ -364,7 +362,6 @@ ORDERS: Kinds = {
         "signals_main": _is_flag,
         "stop_signal": _is_integer,
         "ends_at_failure": _is_flag,
-        "watches_daemon": _is_flag,
         "names_programs": _is_flag,
     },
     "renew": {"seq": _is_integer, "n": _is_integer, "deadline_ms": _is_integer_or_null, "order": _is_texts},

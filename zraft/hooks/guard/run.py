@@ -26,7 +26,7 @@ from zraft.hooks.guard.protocol import FINISH, HOLDER_REPORTS, KEEPER_WAIT_MS, D
 from zraft.hooks.guard.spawn import NOT_NOW, read_start, spawn
 from zraft.system import family
 from zraft.system.clock import boot_ms
-from zraft.system.process_tree import LEFT_AFTER_MS, LINGER_MS, Exit, ProcessTree, SignalTo, describe_crash
+from zraft.system.process_tree import LEFT_AFTER_MS, LINGER_MS, Exit, ProcessTree, SignalTo, describe_exit
 
 READ_BYTES = 1 << 16
 DRAIN_BYTES_MAX = 1 << 20
@@ -76,10 +76,7 @@ class Run:
         # The hook's start.
         spawned = spawn(order)
         stop_signal = order.get("stop_signal", signal.SIGTERM)
-        watches_daemon = order.get("watches_daemon", False)
-        self._tree = ProcessTree(
-            spawned.pid, stop_signal, SignalTo.of(order), order["argv"], watches_daemon=watches_daemon
-        )
+        self._tree = ProcessTree(spawned.pid, stop_signal, SignalTo.of(order), order["argv"])
         self._timeout_at = None if order["timeout_ms"] is None else self._tree.started_ms + order["timeout_ms"]
         self._start_pipe: int | None = spawned.failure
         """The pipe for an exec error; open until it is known whether the hook could be started."""
@@ -279,9 +276,10 @@ class Run:
                 result["signal"] = signal.SIGKILL.value
             if self._has_ended_leftovers:
                 result["ended_leftovers"] = True
-            if (crash := self._tree.daemon_crash) is not None:
-                self._pass_on([("guard", Line(f"(the hook's daemon has crashed: {describe_crash(crash)})", 0))])
-                result["daemon_crash"] = crash
+            may_leave_daemon = self._is_leader_hook and not self._order.get("is_service", False)
+            if may_leave_daemon and (code := self._tree.daemon_exit) is not None:
+                self._pass_on([("guard", Line(f"(the hook's last process has ended: {describe_exit(code)})", 0))])
+                result["daemon_exit"] = code
             self._writer.put({"kind": "ended", "seq": self.seq, **result, "reason": reason, "late_ms": self._late_ms})
 
     def _has_escaped(self) -> bool:

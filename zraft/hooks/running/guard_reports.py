@@ -149,8 +149,8 @@ class Ended(_Exit, frozen=True, kw_only=True):
     """Whether a process of the run has outlasted its grace period."""
     ended_leftovers: bool = False
     """Whether the hook had exited with 0, and processes that it left were ended at its timeout."""
-    daemon_crash: int | None = None
-    """The exit code, or the negative signal, of the hook's daemon if that has crashed."""
+    daemon_exit: int | None = None
+    """The exit code, or the negative signal, of the last process that the leader hook has left, except for helpers."""
 
     @property
     def exit(self) -> ScriptExit:

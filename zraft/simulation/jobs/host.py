@@ -31,7 +31,7 @@ ADDRESS = "10.0.0.100"
 HELPER_ENDS_MS = 20.0
 """How long it takes to end a helper."""
 DAEMON_LASTS_MS = 1.3 * ONESHOT_TIMEOUT_MS
-"""How long the daemon of a oneshot lives. That is longer than the timeout of its hook, even by a slow clock."""
+"""How long the daemon of a oneshot lives."""
 _RETRY = 75
 """The exit code that asks for a retry, and is not a crash."""
 _NEVER_IGNORED = (_RETRY, 126, 127)
@@ -139,9 +139,10 @@ class JobGuard(SimulatedGuard):
             return
         self._stop_service()
         if self.holds_address:
+            self._report_from_holder(order, {"kind": "daemon_ended", "daemon_exit": 0})
             self._report_from_holder(order, {"kind": "gone", "were_killed": False})
         else:
-            self._ended(order, "exit", 0)
+            self._ended(order, "exit", 0, daemon_exit=0)
 
     def _report_from_holder(self, order: RunOrder, report: Report) -> None:
         """Send the node a report of the address holder, as a line of the job's output."""
