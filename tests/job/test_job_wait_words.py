@@ -27,6 +27,7 @@ from zraft.wire.event_types import HookEvent
 from zraft.wire.fitness import WOULD_BLOCK
 from zraft.wire.power_off import HolderState, PowerOffView
 from zraft.wire.requests import CleanUp, JobStopRequest
+from zraft.wire.script_lease import HostLoss
 
 WAY_OUT = "Run: zraft job start --assume-stopped n1"
 FAILED = PowerOffView("n1", HolderState.STOP_FAILED, "exit code 1")
@@ -83,10 +84,11 @@ def test_drain_ends_with_the_way_out(waiting):
 
 
 def test_transfer_waits_long_only_for_processes_that_may_need_a_kill(waiting):
+    waiting = waiting | {"n1": replace(waiting["n1"], host_loss=HostLoss(89_000, ""))}
     stopping = with_lease(waiting, power_off=PowerOffView("n1", HolderState.STOPPING))
     assert patience_s(stopping) == CLEANUP_S
     with_processes = with_condition(stopping, "n1", has_unfinished_run=True)
-    assert patience_s(with_processes) == waiting["n1"].host_loss.pause_ms / 1_000
+    assert patience_s(with_processes) == 89
     assert patience_s(with_lease(with_processes, power_off=FAILED)) == 0
     assert patience_s(situations.running()) == 0
 
@@ -147,6 +149,7 @@ def test_standby_runs_its_follower_hook_on_request_and_then_follows_the_leader()
     guard = service["n2"].guard
     before = len(guard.told)
     guard.slow = ("follower",)
+    guard.failing = ("leader_changed",)
     service.call(service["n2"], CleanUp(0))
     service.run(100)
     assert service.statuses()["n2"].condition.runs_role_hook
@@ -157,7 +160,9 @@ def test_standby_runs_its_follower_hook_on_request_and_then_follows_the_leader()
     service["n2"].turn()
     service.run(1_000)
     assert guard.told[before:] == ["follower", "leader_changed"]
-    assert service.statuses()["n2"].condition.runs_role_hook is False
+    assert service.variables("n2", "leader_changed", "LEADER")[-1] == "n1"
+    condition = service.statuses()["n2"].condition
+    assert (condition.runs_role_hook, condition.leader_changed_failure) == (False, "")
 
 
 def test_node_with_the_job_ignores_the_request_for_a_cleanup():

@@ -500,6 +500,7 @@ def test_holder_whose_stop_has_failed_is_removed_only_on_the_word_of_the_operato
         node.kill()
         node.start()
     holder = cluster.until(lambda: next((node for node in cluster.running if "leader" in node.guard.told), None))
+    cluster.run(500)
     for node in cluster.running:
         node.hear(holder.id, Notice(holder.term, NO_SECRET, failure="exit code 1"))
     cluster.stop(holder.id)

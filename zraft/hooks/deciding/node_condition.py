@@ -100,7 +100,8 @@ class ConditionTracker:
         awaits_leader = self._role_hooks.leader is None and "leader_changed" in self._settings.programs
         # The check has not passed since the newest run of the follower hook or of `leader_changed`.
         is_unconfirmed = check.confirmed_run < self.check_context.role_run
-        is_busy = self._role_hooks.is_cleanup_asked or not unfinished.isdisjoint(RETRIED_EVENTS)
+        runs_role_hook = bool(self._role_hooks.asked) or self._runs.has_any(*RETRIED_EVENTS)
+        is_busy = runs_role_hook or not unfinished.isdisjoint(RETRIED_EVENTS)
         has_fault = bool(self.probation.cause or check.link_failure)
         # A deployment may be half done, so the preflight check never ends a running job.
         job_failure = "" if self._life.state in IN_SERVICE else check.job_failure
@@ -125,8 +126,8 @@ class ConditionTracker:
             is_holder=is_holder,
             has_script=has_script,
             has_addresses=self._settings.programs["leader"].addresses is not None if has_script else None,
-            is_cleaning=self._runs.is_cleaning or self._role_hooks.is_cleanup_asked,
-            runs_role_hook=is_busy if self._cleanups.has_hook else None,
+            is_cleaning=self._runs.is_cleaning or "follower" in self._role_hooks.asked,
+            runs_role_hook=runs_role_hook if self._cleanups.has_hook else None,
             cleanup=self._cleanup() if self._cleanups.has_hook else "",
             owes_cleanup=self._cleanups.is_owed,
             to_repair=self._cleanups.to_repair,

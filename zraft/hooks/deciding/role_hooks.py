@@ -50,8 +50,8 @@ class RoleHooks:
         """The last line that this failed hook printed."""
         self.has_tried_cleanup = False
         """Whether a run of the `follower` hook has ended in this process, with any result."""
-        self.is_cleanup_asked = False
-        """Whether ``zraft job stop`` has asked for a run of the `follower` hook that is not ordered yet."""
+        self.asked: list[str] = []
+        """The events of the hooks that ``zraft job stop`` has asked for, and that are not ordered yet."""
 
     def context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
         """Return the context for a run of a hook. `previous` is the last role; `role` is by default the lifecycle's."""
@@ -81,13 +81,16 @@ class RoleHooks:
 
     def ask_for_cleanup(self) -> None:
         """Let the user's `follower` hook run once more, and then `leader_changed`, unless this node has the job."""
-        self.is_cleanup_asked = self._cleanups.has_hook and not self._life.is_holder
+        if self._cleanups.has_hook and not self._life.is_holder:
+            # The follower hook may undo what `leader_changed` has done.
+            has_followed = "leader_changed" in self.first_tries
+            self.asked = ["follower", "leader_changed"] if has_followed else ["follower"]
 
     def forget_leaders(self) -> None:
         """Forget how this node has followed other leaders, since it takes the job itself."""
         self.retries["leader_changed"] = Retry()
         self.following = Following()
-        self.is_cleanup_asked = False
+        self.asked = []
 
     def forget_cleanup_failure(self) -> None:
         """Forget a failed follower hook, since the new run of the leader hook takes over the service that it left."""
@@ -105,8 +108,8 @@ class RoleHooks:
         could_start_job = now.role == Role.LEADER and now.may_start and now.holds_lease
         if self._life.is_holder or could_start_job:  # A retry of the follower hook could stop this node's own job.
             return None
-        if self.is_cleanup_asked:
-            return "follower", self._take_asked_cleanup(now)
+        if self.asked:
+            return self._take_asked(now)
         # `leader_changed` is repeated only while another node leads. Take the retry that is due first.
         events = RETRIED_EVENTS if now.leader not in (None, self._settings.node) else ("follower",)
         event = min(events, key=lambda each: self.retries[each].due_at)
@@ -115,13 +118,16 @@ class RoleHooks:
             return None
         return event, self._take_retry(event, now)
 
-    def _take_asked_cleanup(self, now: NodeRole) -> RunContext:
-        self.is_cleanup_asked = False
-        self.retries["follower"].ordered(is_retry=False)
+    def _take_asked(self, now: NodeRole) -> tuple[str, RunContext]:
+        event = self.asked.pop(0)
         now = now._replace(reason="transfer")  # The job's own node gets this reason at a stop.
-        self._notify("leader_changed", now)  # The follower hook may undo what that hook has done.
-        self.first_tries["follower"] = self.context("follower", now)
-        return self.first_tries["follower"]
+        if event == "leader_changed" and now.leader is None:
+            # No leader is confirmed during a stop. The job of the last one is down, so a failure is not this node's.
+            self.following.observe(now.term, self.retries[event].failure, has_served=False)
+            now = now._replace(leader=self.leader)
+        self.retries[event].ordered(is_retry=False)
+        self.first_tries[event] = self.context("follower", now)
+        return event, self.first_tries[event]
 
     def take_last_retry(self, now: NodeRole) -> RunContext | None:
         """Return the retry of the `follower` hook that a stopping node runs without its backoff, if one is waiting."""
