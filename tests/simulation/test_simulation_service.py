@@ -6,8 +6,10 @@ import msgspec
 import pytest
 
 from tests.simulation.serving_cluster import WITH_SERVICE, holders, serving
+from zraft.hooks.guard.run_queue import RunEnd, RunQueue
 from zraft.hooks.guard.script_lease import GuardLeases
 from zraft.raft.types import EntryKind
+from zraft.simulation import guard
 from zraft.simulation.cluster import Simulation
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.liveness import Liveness
@@ -116,9 +118,52 @@ def test_start_before_required_check_is_found() -> None:
 )
 @pytest.mark.parametrize("mode", ["oneshot", None])
 def test_release_before_cleanup_is_found(mode: str | None, mistake: Callable[[GuardLeases], None]) -> None:
-    cluster, holder, _ = serving(leader_mode=mode, grace_ms=LONG_GRACE_MS)
+    cluster, holder, _ = serving(leader_mode=mode, grace_ms=LONG_GRACE_MS, follower_retries=True)
     assert cluster.run_until(lambda: holder.guard._queue.active is None, 60_000)
     cluster.context.broken[holder.id].add("follower")
     holder.node.kill()
     with pytest.raises(Violation, match="I34"):
         cluster.run_until(lambda: mistake(holder.guard._queue.leases), 5_000)
+
+
+@pytest.mark.parametrize("is_node_killed", [False, True])
+@pytest.mark.parametrize("mode", ["service", "oneshot", None])
+def test_failed_stop_blocks_the_job_until_it_is_repaired(mode: str | None, is_node_killed: bool) -> None:
+    """Without its node, only the guard can tell the next leader of the failure."""
+    cluster, holder, standby = serving(leader_mode=mode, follower_retries=False)
+    cluster.context.broken[holder.id].add("follower")
+    if is_node_killed:
+        holder.node.stays_down = True
+        holder.node.kill()
+    else:
+        holder.call_soon(lambda: holder.raft.transfer(standby.id, holder.clock.now_ms()))
+    assert cluster.run_until(lambda: cluster.context.hits["failures_told"], 10_000)
+    assert not cluster.run_until(lambda: holders(cluster), 30_000)
+    cluster.context.broken[holder.id].clear()
+    holder.node.stays_down = False
+    if is_node_killed:
+        holder.node.start_now()
+    check_service(cluster)
+    assert holders(cluster)
+
+
+def with_daemon(monkeypatch: pytest.MonkeyPatch) -> tuple[Simulation, Process, Process]:
+    """Return a cluster whose leader hook has left a daemon that only SIGKILL ends."""
+    monkeypatch.setattr(guard, "DAEMON_SHARE", 1.0)
+    monkeypatch.setattr(guard, "STUBBORN_SHARE", 1.0)
+    cluster, holder, standby = serving(follower_retries=False)
+    assert cluster.run_until(lambda: holder.replica.placement._scheduler.leader_hook.leftovers.has_processes, 60_000)
+    return cluster, holder, standby
+
+
+def test_daemon_is_parked_at_a_transfer(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, holder, standby = with_daemon(monkeypatch)
+    transfer(cluster, holder, standby)
+    assert cluster.context.hits["parked"] == cluster.context.hits["parked_signalled"] == 1
+
+
+def test_release_beside_a_parked_daemon_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, holder, standby = with_daemon(monkeypatch)
+    monkeypatch.setattr(RunQueue, "_end_parked", lambda queue: queue.parked_ended(RunEnd(0), 0))
+    with pytest.raises(Violation, match="I34"):
+        transfer(cluster, holder, standby)

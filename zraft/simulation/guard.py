@@ -3,10 +3,12 @@
 Like the real guard, it takes the orders and sends the reports of `hooks.guard.protocol`, and is independent of its
 node. It continues while the node is paused, and ends the script lease at its deadline by the host's clock. When the
 node has exited, it ends the running hook and runs the follower hook. When no process of a hook is left, it sends a
-notice to all other nodes; with a power-off hook, it sends signs of life until then. It may miss a deadline by as much
-as the configuration allows. The product's `RunQueue` makes all decisions; this module carries out its actions.
+notice to all other nodes; if the follower hook blocks, it sends signs of life until then, and tells of a failure. It
+may miss a deadline by as much as the configuration allows. The product's `RunQueue` makes all decisions; this module
+carries out its actions.
 
-Hooks run for a while and end by themselves, fail, or ignore SIGTERM until they are killed.
+Hooks run for a while and end by themselves, fail, or ignore SIGTERM until they are killed. A leader hook may leave a
+daemon, which is *parked* while its follower hook runs.
 
 * An *order* is a message from the node to the guard, and a *report* goes the other way. In a renewal, "order" also is
   the list of the preferred next leaders.
@@ -25,12 +27,23 @@ from typing import Any, cast
 from zraft.config.job.definition import Mode
 from zraft.hooks.guard.notices import SIGN_OF_LIFE_MS
 from zraft.hooks.guard.protocol import FINISH, LeaseClaim, RunOrder
-from zraft.hooks.guard.run_queue import End, Release, RunEnd, RunQueue, Skip, Start
+from zraft.hooks.guard.run_queue import (
+    End,
+    EndParked,
+    Finish,
+    Park,
+    Release,
+    RunEnd,
+    RunQueue,
+    Skip,
+    Start,
+    TellFailure,
+)
 from zraft.raft.types import NodeId
 from zraft.simulation.context import Context
 from zraft.simulation.plan import KILL_MARGIN_MS
 from zraft.simulation.script_checker import ScriptChecker
-from zraft.simulation.timeline import STALE, Action, HostClock, log_uniform
+from zraft.simulation.timeline import STALE, Action, HostClock, chance, log_uniform
 from zraft.wire.codec import Codec
 from zraft.wire.script_lease import NO_SECRET, Notice
 
@@ -40,6 +53,8 @@ RUN_MS = 300.0
 """Mean run time of a hook; 20 times as long for the leader hook."""
 STUBBORN_SHARE = 0.2
 """Share of hooks that ignore SIGTERM, or leave a descendant that does."""
+DAEMON_SHARE = 0.5
+"""Share of the successful leader hooks that leave a daemon, if the follower hook blocks."""
 NOTICE_DELAYS_MS = (0.0, 20.0, 100.0, 500.0)
 """A notice is sent once after each of these delays."""
 ROUNDING_MS = 0.001
@@ -93,6 +108,12 @@ class SimulatedGuard:
         """Why the running hook is being ended; empty if it is not."""
         self._started_ms = 0.0
         """When the running hook has started."""
+        self._end_report: dict[str, Any] | None = None
+        """The report of the hook that has ended, until the queue lets the guard send it."""
+        self._ended_event = ""
+        """The event of that hook."""
+        self._parked_report: dict[str, Any] = {}
+        """The report for the end of the parked run."""
         self._candidates: tuple[NodeId, ...] = ()
         """Preferred next leaders if the node exits."""
         self._has_given_sign = False
@@ -206,6 +227,15 @@ class SimulatedGuard:
                     self._begin_long_stop(grace_ms)
                 case End(reason, grace_ms):
                     self._end(self._queue.active, reason, grace_ms)
+                case Finish():
+                    self._finish_run()
+                case Park(reason):
+                    self._park(reason)
+                case EndParked(grace_ms):
+                    self._signal_daemon(grace_ms)
+                case TellFailure(term, failure):
+                    self._context.hits["failures_told"] += 1
+                    self._announce(Notice(term, NO_SECRET, (), failure))
                 case Skip(seq, reason):
                     self._report({"kind": "skipped", "seq": seq, "reason": reason})
                 case Release(claim):
@@ -234,9 +264,12 @@ class SimulatedGuard:
         secret = bytes.fromhex(lease["died"] if self._orphaned else lease["released"])
         notice = Notice(lease["term"], secret, self._candidates if self._orphaned else ())
         self._scripts.notices.append(notice)
+        self._announce(notice)
+        self._report({"kind": "released", "term": lease["term"], "secret": lease["released"]})
+
+    def _announce(self, notice: Notice) -> None:
         for delay in NOTICE_DELAYS_MS:
             self._after(delay, lambda: self._send(notice))
-        self._report({"kind": "released", "term": lease["term"], "secret": lease["released"]})
 
     def _give_sign_of_life(self) -> None:
         """Tell the peers that this host is still stopping its service, if it is."""
@@ -308,7 +341,43 @@ class SimulatedGuard:
         goes_on = is_service and self._context.healed and "leader" not in self._broken
         if self._queue.active is not order or self._ending or goes_on:
             return STALE
-        return self._ended(order, "exit", int(self._fails(order)))
+        exit_code = int(self._fails(order))
+        cleanup = order.get("afterwards")
+        if not exit_code and cleanup and cleanup.get("spares_daemon") and chance(self._random, DAEMON_SHARE):
+            return self._leave_daemon(order)
+        return self._ended(order, "exit", exit_code)
+
+    def _leave_daemon(self, order: RunOrder) -> None:
+        """Let the leader hook exit with 0, while its run goes on in a daemon."""
+        self._report(
+            {"kind": "exited", "seq": order["seq"], "exit_code": 0, "duration_ms": self._lasted_ms, "left": [2]}
+        )
+        self._queue.launched()
+
+    def _park(self, why: str) -> None:
+        """Leave the daemon alone. Unless it is stubborn, it may exit soon, as if the follower hook had stopped it."""
+        order = self._queue.parked
+        assert order is not None, "no run is parked"
+        self._context.hits["parked"] += 1
+        result = {"exit_code": 0, "signal": None, "duration_ms": self._lasted_ms}
+        self._parked_report = {"kind": "ended", "seq": order["seq"], **result, "reason": why, "late_ms": 0}
+        self._checker.parked()
+        if not self._stubborn:
+            self._after(self._random.expovariate(1 / RUN_MS), lambda: self._daemon_ended(order))
+
+    def _signal_daemon(self, grace_ms: int) -> None:
+        """Send SIGTERM to the parked daemon, and SIGKILL after the grace period."""
+        order = self._queue.parked
+        self._context.hits["parked_signalled"] += 1
+        self._after(grace_ms, lambda: self._daemon_ended(order))
+
+    def _daemon_ended(self, order: RunOrder | None) -> object:
+        if self._killed or order is None or self._queue.parked is not order:
+            return STALE
+        self._checker.daemon_ended()
+        self._report(self._parked_report)
+        self._queue.parked_ended(RunEnd(0, has_exited=True), self._clock.now_ms())
+        return self._turn()
 
     def _end(self, order: RunOrder | None, why: str, grace_ms: int) -> object:
         """Send SIGTERM to a hook if it still runs, and SIGKILL after the grace period."""
@@ -346,17 +415,24 @@ class SimulatedGuard:
 
     def _ended(self, order: RunOrder, why: str, exit_code: int | None, **more: int) -> object:
         """Record and report the end of a hook. `exit_code` is None if a signal has ended it."""
-        if self._killed or self._queue.active is not order:
+        if self._killed or self._queue.active is not order or self._end_report is not None:
             return STALE
         now_ms = self._clock.now_ms()
         by_itself = why == "exit"
-        self._scripts.ended(self, order["event"])
+        self._ended_event = order["event"]
         self._checker.ended(order["event"], exit_code, now_ms)
         signal = None if by_itself else 15  # SIGTERM
         result = {"exit_code": exit_code, "signal": signal, "duration_ms": self._lasted_ms, **more}
-        self._report({"kind": "ended", "seq": order["seq"], **result, "reason": why, "late_ms": 0})
+        self._end_report = {"kind": "ended", "seq": order["seq"], **result, "reason": why, "late_ms": 0}
         self._queue.ended(RunEnd(exit_code, is_done=by_itself, has_exited=by_itself), now_ms)
         return self._turn()
+
+    def _finish_run(self) -> None:
+        """Report the end of a hook. For a cleanup, the queue allows that only once the parked daemon is gone too."""
+        assert self._end_report is not None, "no hook has ended"
+        self._scripts.ended(self, self._ended_event)
+        self._report(self._end_report)
+        self._end_report = None
 
     @property
     def _lasted_ms(self) -> int:

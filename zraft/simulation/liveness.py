@@ -416,13 +416,24 @@ class Liveness:
             restore_links()
 
     def _fit_voters(self, connected: Sequence[NodeId]) -> list[Process]:
-        """Return the connected voters that are fit by plan, log and faults; none if there is no majority."""
+        """Return the connected voters that are fit by plan, log and faults; none without a majority, or in a block."""
         context = self._context
         newest = next(entry for entry in reversed(context.committed) if entry.kind == EntryKind.MEMBERSHIP)
         if len(connected) < len(context.ids) and not self._are_majority([*connected]):
             return []
+        if self._is_blocked(connected):
+            return []
         eligible = {*decode_membership(newest.data).voters} & {*connected} - drained_by(context.committed)
         return [process for process in self._simulation.running() if process.id in eligible and self._is_fit(process)]
+
+    def _is_blocked(self, connected: Sequence[NodeId]) -> bool:
+        """Return whether the last lease holder must stop the job, and cannot, so that no node may start it."""
+        context = self._context
+        holder = context.stops.holder
+        if not context.plan.follower_blocks or holder is None or "follower" not in context.broken[holder]:
+            return False
+        serving = [each.id for each in self._simulation.running() if each.scripts.serving_term and self._is_fit(each)]
+        return holder not in serving or holder not in connected or holder in drained_by(context.committed)
 
     def _is_fit(self, process: Process) -> bool:
         plan = self._context.plan

@@ -17,6 +17,7 @@ import msgspec
 from zraft.config.job.definition import Mode
 from zraft.errors import ConfigError
 from zraft.hooks.deciding.health_check import CheckSettings
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import HookSettings, Program
 from zraft.raft.types import NodeId
 from zraft.simulation.timeline import SeededRandom, chance, log_uniform
@@ -242,6 +243,16 @@ class Plan(msgspec.Struct, frozen=True):
     check_start_period_ms: int = 0
     stop_grace_ms: int = 0
     """Replaces `grace_ms` at a planned stop of the job; 0 for none. Only the clusters of ``long_stops`` have one."""
+    follower_retries: bool = False
+    """Whether the follower hook has ``on_failure: retry`` instead of the default."""
+
+    @property
+    def follower_blocks(self) -> bool:
+        """Whether the next leader waits for a successful follower hook.
+
+        A report of that success counts only if no other process has the holder's name, so plans with clones opt out.
+        """
+        return not self.follower_retries and "clone" not in self.faults
 
     @property
     def has_check(self) -> bool:
@@ -313,6 +324,7 @@ def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = 
         check_rise=service_random.choice((1, 2)),
         check_fall=service_random.choice((1, 2, 3)),
         check_start_period_ms=int(election_upper_ms * service_random.choice((0, 0, 3))),
+        follower_retries=chance(service_random, 0.2),
     )
 
 
@@ -430,11 +442,14 @@ def check_settings(node: NodeId, plan: Plan) -> CheckSettings:
 def hook_settings(node: NodeId, plan: Plan) -> HookSettings:
     """Return the hook settings of a node. Its bound on clock drift is that of the plan."""
     leader = Program(("/leader",), mode=Mode(plan.leader_mode or Mode.ANY), is_mode_given=plan.leader_mode is not None)
-    others = ("follower", "leader_changed") if "role_script_fails" in plan.faults else ("follower",)
+    on_failure = OnFailure.BLOCK if plan.follower_blocks else OnFailure.RETRY
+    programs = {"leader": leader, "follower": Program(("/follower",), timeout_ms=CLEANUP_MS, on_failure=on_failure)}
+    if "role_script_fails" in plan.faults:
+        programs["leader_changed"] = Program(("/leader_changed",), timeout_ms=CLEANUP_MS)
     return HookSettings(
         node=node,
         cluster="simulated",
-        programs={"leader": leader} | {event: Program((f"/{event}",), timeout_ms=CLEANUP_MS) for event in others},
+        programs=programs,
         grace_ms=plan.grace_ms,
         stop_grace_ms=plan.stop_grace_ms,
         base_env={},

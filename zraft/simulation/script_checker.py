@@ -8,7 +8,8 @@ The invariants, which `checked` counts by these numbers:
 * I32: no node starts the leader hook with priority 0, while drained, or before its required check has passed.
 * I33: no hook is told that a node of priority 0 leads.
 * I34: a script lease is released only after the leader hook has ended, and after a *cleanup* that is due has succeeded
-  or used up its retries. The cleanup is the run of the follower hook that undoes the leader hook's effects.
+  or used up its retries. The cleanup is the run of the follower hook that undoes the leader hook's effects. If that
+  hook blocks, it is due after each run, and only its success counts. No other hook starts beside a parked daemon.
 """
 
 from collections import Counter
@@ -39,6 +40,10 @@ class ScriptChecker:
         """Called with the event of each hook that ends."""
         self._has_passed = False
         self._leader_runs = False
+        self._has_daemon = False
+        """Whether the daemon of a parked run is alive."""
+        self._needs_success = False
+        """Whether a follower hook that blocks has not succeeded since the last leader hook."""
         self._release_from = -inf
         """When a lease may be released; infinite while it must wait for a cleanup."""
 
@@ -64,17 +69,28 @@ class ScriptChecker:
             self._context.checker.checked["I33"] += 1
             if not self._context.priority_of(leader):
                 raise Violation("I33", f"the {order['event']} script of {self._node} names {leader}")
+        if self._has_daemon and order["event"] != "follower":
+            raise Violation("I34", f"the {order['event']} script of {self._node} starts beside a parked daemon")
         self.starts[order["event"]] += 1
         self._leader_runs = order["event"] == "leader"
         if self._leader_runs:
             self.serving_term = int(order["env"]["ZRAFT_TERM"])
             self.has_failed_to_follow = False
+            self._needs_success = bool(order.get("afterwards")) and self._context.plan.follower_blocks
             # "afterwards" is the order for the cleanup. It is not required in a plan with clones, because a clone
             # reports under the name of the lease holder, and knows nothing of that node's cleanup.
             needs_cleanup = bool(order.get("afterwards")) and "clone" not in self._context.plan.faults
             self._context.stops.leader_started(self._node, needs_cleanup=needs_cleanup)
         elif order["event"] == "follower":
             self.serving_term = 0
+
+    def parked(self) -> None:
+        """Record that only the daemon of the leader hook is left, and waits for the cleanup."""
+        self._has_daemon = True
+
+    def daemon_ended(self) -> None:
+        """Record that the parked daemon is gone."""
+        self._has_daemon = False
 
     def ended(self, event: str, exit_code: int | None, now_ms: float) -> None:
         """Record the end of a hook; `exit_code` is None if it was killed."""
@@ -94,12 +110,13 @@ class ScriptChecker:
             else:
                 self._release_from = -inf
             if exit_code == 0:
+                self._needs_success = False
                 self._context.stops.uncleaned.discard(self._node)
 
     def released(self, term: Term, now_ms: float) -> None:
         """Check that the guard may let the next leader start before the lease has expired."""
         self._context.checker.checked["I34"] += 1
-        if self._leader_runs or now_ms < self._release_from:
+        if self._leader_runs or self._has_daemon or self._needs_success or now_ms < self._release_from:
             raise Violation("I34", f"{self._node} releases the lease of term {term}")
 
 

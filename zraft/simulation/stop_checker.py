@@ -23,10 +23,15 @@ class StopChecker:
         self._stopped_at: Index = 0
         """The index of the stop that is in effect; 0 if there is none."""
         self._is_promised = False
-        self.holder: NodeId | None = None
-        """The node of the last lease before the stop."""
+        self._holder: NodeId | None = None
         self.uncleaned: set[NodeId] = set()
         """The nodes with a follower hook that has not succeeded since their last leader hook has started."""
+
+    @property
+    def holder(self) -> NodeId | None:
+        """The node of the last lease; during a stop, of the last one before it."""
+        self._read_log()
+        return self._holder
 
     def is_stopped(self) -> bool:
         """Return whether a stop is committed, and no start after it."""
@@ -67,4 +72,4 @@ class StopChecker:
                 case Stop() if not self._stopped_at:
                     self._stopped_at = self._read
                 case ScriptLease(node=node) if not self._stopped_at:
-                    self.holder = node
+                    self._holder = node

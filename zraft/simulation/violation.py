@@ -42,7 +42,7 @@ INVARIANTS: Final = {
     "I31": "a node stays out only for another generation that has served, and never after it has had a leader",
     "I32": "no node starts the leader script with priority 0, while drained, or before its required check has passed",
     "I33": "no script names a node of priority 0 as the leader",
-    "I34": "a lease is released only after its script, and after a due cleanup has succeeded or used up its retries",
+    "I34": "a lease is released only after its script and daemon, and after a due cleanup has succeeded or may give up",
     "I35": "from the proof of a stop until a start, no leader script runs, and the last holder has cleaned up",
     "I36": "with a power-off hook, the service is up on one host at most, also after a freeze or a failed stop",
     "I37": "the power-off hook runs only against the last holder, if that may have the hook and has long been silent",

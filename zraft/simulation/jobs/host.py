@@ -125,9 +125,7 @@ class JobGuard(SimulatedGuard):
             if run.version.forks:
                 self._report_from_holder(order, {"kind": "left", "pids": [2]})
         elif run.version.forks:
-            self._report(
-                {"kind": "exited", "seq": order["seq"], "exit_code": 0, "duration_ms": self._lasted_ms, "left": [2]}
-            )
+            self._leave_daemon(order)
         else:
             self._ended(order, "exit", 0)
         if run.version.forks:

@@ -112,14 +112,14 @@ class PowerOffGuard(SimulatedGuard):
         """Kill the active hook. The job has no stop grace here, so the node orders this only for other hooks."""
         self._end(self._queue.active, FINISH, stop_grace_ms)
 
-    def _ended(self, order: RunOrder, why: str, exit_code: int | None) -> object:
+    def _ended(self, order: RunOrder, why: str, exit_code: int | None, **more: int) -> object:
         if self._killed or self._queue.active is not order:
             return STALE
         if order["event"] == "follower" and exit_code == 0:
             self.hardware.copies.stopped(self._node)
         elif order["event"] == "power_off":
             self._power_off_ended(order, why, exit_code)
-        return super()._ended(order, why, exit_code)
+        return super()._ended(order, why, exit_code, **more)
 
     def _power_off_ended(self, order: RunOrder, why: str, exit_code: int | None) -> None:
         if exit_code == 0:
