@@ -11,12 +11,23 @@ follower hook can only delay that moment; the simulator checks it.
 Searches with `Bounds.finishes` give the job a stop grace that outlasts the search. A planned stop may begin whenever
 the job runs, and a stop of the job begins one too. Every other event may happen meanwhile.
 
-Searches with `Bounds.power_off` give both hosts a power-off hook (`switched_host`). There, the service is in effect
-until a follower hook has *succeeded* or the host is off. They also check that no run of the hook is needless: it
-starts only against the last lease holder, on a leader whose quorum has answered after the due time, and is
-killed when that host responds. With ``wait``, an overlap is allowed once a run of the hook has failed. One search
-begins with a lease holder that is lost for good (`Bounds.is_holder_lost`). It has few enough events to let a pause
-interrupt the hook for a whole lease wait (`Bounds.interruptions`).
+In searches with `Bounds.blocks`, the follower hook has its default ``on_failure`` (`blocking_host`); in the others it
+has ``retry``. If it blocks, the job is in effect until that hook has *succeeded* and no process is left, or the host is
+off. With the mode ``any``, the leader hook may exit with 0 and leave a daemon. These searches also check:
+
+- The daemon gets no signal before the follower hook has ended, or has used up its timeout and grace period. Until the
+  daemon is gone, no notice is sent, no success is reported, and no other hook starts (step 12).
+- A leader's wait lasts exactly the handover time from the last "may be up", and has no end after a failure (step 11).
+- The wait ends at once when the leader hears of a successful retry, a reboot or the operator's word (step 10). A
+  failed follower hook is tried again.
+- The one overlap allowed is the limit of step 11: the follower hook has failed, no process of the job is left, and
+  the next leader has heard neither of that failure nor anything else for the handover time.
+
+Searches with `Bounds.power_off` add a power-off hook (`switched_host`), and lose that limit. They also check that no
+run of the hook is needless: it starts only against the last lease holder, on a leader whose quorum has answered after
+the due time, and is killed when that host responds. With ``wait``, an overlap is allowed once a run of the hook has
+failed. One search begins with a lease holder that is lost for good (`Bounds.is_holder_lost`). It has few enough events
+to let a pause interrupt the hook for a whole lease wait (`Bounds.interruptions`).
 
 There is no second model: `host` runs the product's `LeaseHolder`, `LeaseNotices`, `HookScheduler`, `Lifecycle`,
 `RunQueue` and `LeaseState`. `search` goes through the states breadth first, so the trace of an overlap is a shortest
@@ -29,13 +40,14 @@ time and the number of faults; `search.SHORT` and `search.LONG` have the values.
 
 **Events without a limit.** An election; a commit, also one that its leader learns of after the next election; an
 answered heartbeat; the arrival of a notice or of a newer term; the end of a hook. Each may also not happen, for any
-time: that is a partition, or a slow hook. With a power-off hook: the arrival of a report, also of an old one, or of a
-guard's sign of life; the moment at which the hook turns the other host off; and a failure of that hook.
+time: that is a partition, or a slow hook. If the follower hook blocks: the arrival of a report, also of an old one, or
+of a guard's sign of life or failure; and the exit of a daemon. With a power-off hook: the moment at which the hook
+turns the other host off, and a failure of that hook.
 
 **Faults.** A node crashes, and may start again. A guard crashes. A node freezes, and may wake. The reports of a guard
 are late. A hook fails. A service exits with 0, and ``on_success: restart`` starts it again. The operator restarts the
-job, or pauses hooks and may resume them. The node cuts a planned stop short. With a power-off hook, a whole host
-loses power and may boot, or freezes and may resume.
+job, or pauses hooks and may resume them. The node cuts a planned stop short. If the follower hook blocks, a whole
+host loses power and may boot. With a power-off hook, it also freezes and may resume.
 
 **Assumptions.**
 
@@ -45,17 +57,18 @@ loses power and may boot, or freezes and may resume.
 - There is no keeper. ``scripts/faults/overlaps --long-stops`` checks that it ends the job of a frozen guard.
 - An order reaches the guard at once, and a killed process is gone at once.
 - Each node may always start the job. Fitness only withholds starts, so `Placement` does not run.
-- Without a power-off hook, a ``oneshot`` job is in effect until a follower hook has ended, with whatever result.
+- With ``retry``, a ``oneshot`` job is in effect until a follower hook has ended, with whatever result.
 - The power-off hook exits with 0 only after it has turned its target off.
+- The operator's word is true when it is first given. A service does not start by itself at a boot.
 
-**Branches left out.** By ``coverage run --branch``, the short form reaches 85 % of the lease, its notices and the
-queue. The tests of `zraft.hooks` and `zraft.replica` have the rest, which is:
+**Branches left out.** The tests of `zraft.hooks` and `zraft.replica` have these:
 
 - Removed members, clean stops, and proposals that the core refuses. The simulator draws these.
 - What a restarted node reads of its earlier leases; and notices that come with a vote request.
 - A job without a mode or without a follower hook, hence the order ``end``; notification hooks; a run without
   a lease; retries of a failed cleanup that are given up.
-- A hook that cannot be started or has an escaped process; a cleanup that is interrupted, or killed before a pause.
+- A hook that cannot be started or has a process that escapes or survives SIGKILL; a cleanup that is interrupted, or
+  killed before a pause.
 - An order or a renewal that reaches the guard after a newer one, or after the guard has closed that lease.
 - ``due_ms`` of the queue: guards act at each tick.
 """

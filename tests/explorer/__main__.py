@@ -1,4 +1,4 @@
-"""Runs the explorer of the script lease; exit code 1 if leader scripts overlap or outlast a stop, or a power-off is needless."""
+"""Runs the explorer of the script lease; exit code 1 if leader scripts overlap, or another rule of the proof is broken."""
 
 import argparse
 import sys
@@ -16,9 +16,10 @@ def main() -> int:
         parser.add_argument(f"--{name}", type=int, default=default)
     parser.add_argument("--restarts", action="store_true", help="the service has on_success: restart")
     parser.add_argument("--finishes", type=int, help="the job has a stop grace, and so many planned stops may begin")
-    parser.add_argument(
-        "--power-off", choices=("wait", "block"), help="a oneshot has a power-off hook with this policy"
-    )
+    parser.add_argument("--power-off", choices=("wait", "block"), help="the job has a power-off hook with this policy")
+    parser.add_argument("--blocks", action="store_true", help="the follower hook blocks; mode any then leaves a daemon")
+    parser.add_argument("--from-election", action="store_true", help="begin when the holder's successor has won")
+    parser.add_argument("--operator", action="store_true", help="the operator may assume that the job is stopped")
     given = parser.parse_args()
     form = LONG if given.long else SHORT
     chosen = Bounds(
@@ -31,6 +32,9 @@ def main() -> int:
         given.stops,
         given.finishes,
         given.power_off,
+        blocks=given.blocks,
+        begins_with_election=given.from_election,
+        has_operator=given.operator,
     )
     for bounds in [chosen] if given.mode else form:
         began = time.process_time()
@@ -38,7 +42,7 @@ def main() -> int:
         named = ", ".join(f"{name} {value}" for name, value in bounds._asdict().items() if name != "purpose")
         print(f"{named}: {result.states:,} states, {time.process_time() - began:.0f} s of CPU time", flush=True)
         if result.trace:
-            print("a script is in effect that must not be, after:", *result.trace, sep="\n  ")
+            print("a rule is broken, after:", *result.trace, sep="\n  ")
             return 1
     return 0
 

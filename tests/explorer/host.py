@@ -15,10 +15,10 @@ from math import inf
 from typing import NamedTuple, cast
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.restart_policy import RESTART_AFTER_MS
+from zraft.hooks.deciding.restart_policy import RESTART_AFTER_MS, OnFailure
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.protocol import FINISH, FinishOrder, LeaseClaim, RunOrder
-from zraft.hooks.guard.run_queue import End, Release, RunEnd, RunQueue, Skip, Start
+from zraft.hooks.guard.run_queue import Action, End, Finish, Release, RunEnd, RunQueue, Skip, Start
 from zraft.hooks.programs import HookSettings, Program
 from zraft.hooks.running.guard_reports import Ended, GuardReport, Released, Skipped, Started
 from zraft.raft.state import EndedLeader, Settings
@@ -79,18 +79,44 @@ class Situation(StrEnum):
     REPORT = "report"
     """A leader takes over after the other host has reported that its follower hook has succeeded."""
     FAILED_STOP = "failed stop"
+    REPAIRED_STOP = "repaired stop"
+    """A follower hook stops a service that an earlier run has failed to stop."""
+    BLOCK = "block"
+    """A leader waits without end, because it has heard of a failure."""
+    END_OF_BLOCK = "end of a block"
+    """A leader takes over after it has heard of a failure."""
+    EXCUSE = "excuse"
+    """A leader hears that the job is down although the follower hook has failed, as after a reboot."""
+    WORD = "word"
+    """The operator's word ends a leader's wait."""
+    LONGER_WAIT = "longer wait"
+    """A leader takes over by time, which has counted from a sign of life after its election."""
+    # A leader hook that has left a daemon is parked: for the node's order of a cleanup, or for the guard's reason.
+    PARKED_BY_ORDER = "parked by order"
+    PARKED_BY_DEADLINE = "parked by deadline"
+    PARKED_BY_CRASH = "parked by node_died"
+    KILLED_DAEMON = "killed daemon"
+    """The daemon of a parked run outlasts its grace period."""
     FAILED_POWER_OFF = "failed power-off"
     CANCELLED_POWER_OFF = "cancelled power-off"
     INTERRUPTED_POWER_OFF = "interrupted power-off"
 
 
 def settings_of(
-    node: NodeId, mode: Mode, yield_ticks: int = 1, *, restarts_on_success: bool = False, has_stop_grace: bool = False
+    node: NodeId,
+    mode: Mode,
+    yield_ticks: int = 1,
+    *,
+    restarts_on_success: bool = False,
+    has_stop_grace: bool = False,
+    blocks: bool = False,
 ) -> HookSettings:
-    """Return the settings of a host whose leader hook has this mode."""
+    """Return the settings of a host whose leader hook has this mode. Its follower hook `blocks`, or has ``retry``."""
     programs = {
         "leader": Program(("leader",), mode=mode, restarts_on_success=restarts_on_success),
-        "follower": Program(("follower",), timeout_ms=TICK_MS),
+        "follower": Program(
+            ("follower",), timeout_ms=TICK_MS, on_failure=OnFailure.BLOCK if blocks else OnFailure.RETRY
+        ),
     }
     return HookSettings(
         node,
@@ -180,6 +206,8 @@ class Script(NamedTuple):
     reason: str = ""
     """Why it has got SIGTERM; empty if it has not."""
     kill_at: float = inf
+    has_daemon: bool = False
+    """Whether the hook has exited with 0, so that only its daemon is left."""
 
 
 class Host:
@@ -194,8 +222,9 @@ class Host:
         self._now_ms = 0
         self.script: Script | None = None
         """The running hook. It belongs to the oldest guard, because that guard has the lock."""
-        self.is_in_effect = False
-        """Whether a leader hook runs here, or has left effects."""
+        self._has_effects = False
+        self._end_report: Ended | None = None
+        """The report of the hook that has ended, until the queue lets the guard send it."""
         self.notices: frozenset[Notice] = frozenset()
         """All notices that this host has sent."""
         self.reached: frozenset[Situation] = frozenset()
@@ -228,6 +257,7 @@ class Host:
         """End the guard. Its keeper kills the hook; the node starts a guard for the cleanup, and exits."""
         if len(self._queues) == 1:  # Otherwise the running hook belongs to an older guard.
             self._kill_script()
+            self._end_report = None
         cleanup = self._queues[-1].abandon()
         self._queues[-1] = RunQueue()
         if cleanup is not None:
@@ -320,8 +350,7 @@ class Host:
         order = self.script.order
         reason = self.script.reason or "exit"
         self._kill_script()
-        report = Ended(seq=order["seq"], exit_code=exit_code, duration_ms=RESTART_AFTER_MS, reason=reason)
-        self._report(self._queues[0], report)
+        self._end_report = Ended(seq=order["seq"], exit_code=exit_code, duration_ms=RESTART_AFTER_MS, reason=reason)
         by_itself = reason == "exit"
         self._queues[0].ended(RunEnd(exit_code, is_done=by_itself, has_exited=by_itself), self._now_ms)
 
@@ -345,6 +374,15 @@ class Host:
             self.node.turn(reports)
             if not self._reports:
                 break
+
+    def wait_ended(self, term: Term, by: Situation) -> None:
+        """Note what has ended the wait for the other host's lease of `term`."""
+        self.reached |= {by}
+
+    @property
+    def is_in_effect(self) -> bool:
+        """Whether a leader hook runs here, or has left effects."""
+        return self._has_effects
 
     # -- the interfaces Clock and Guard --------------------------------------------------------------------------------
 
@@ -405,23 +443,30 @@ class Host:
 
     def _carry_out(self, queue: RunQueue) -> None:
         for action in queue.take_actions():
-            match action:
-                case Start(order):
-                    self._begin_script(order)
-                    self._report(queue, Started(seq=order["seq"], pid=1))
-                case End(reason, grace_ms):
-                    if reason in ("deadline", "node_died"):
-                        self.reached |= {Situation(reason)}
-                    self._terminate(reason, grace_ms)
-                case Skip(seq, reason):
-                    self._report(queue, Skipped(seq=seq, reason=reason))
-                case Release(claim):
-                    self._release(queue, claim)
+            self._carry_out_one(queue, action)
+
+    def _carry_out_one(self, queue: RunQueue, action: Action) -> None:
+        match action:
+            case Start(order):
+                self._begin_script(order)
+                self._report(queue, Started(seq=order["seq"], pid=1))
+            case End(reason, grace_ms):
+                if reason in ("deadline", "node_died"):
+                    self.reached |= {Situation(reason)}
+                self._terminate(reason, grace_ms)
+            case Finish():
+                assert self._end_report is not None, "no script has ended"
+                self._report(queue, self._end_report)
+                self._end_report = None
+            case Skip(seq, reason):
+                self._report(queue, Skipped(seq=seq, reason=reason))
+            case Release(claim):
+                self._release(queue, claim)
 
     def _begin_script(self, order: RunOrder) -> None:
         self.script = Script(order, self._now_ms + (order["timeout_ms"] or inf))
         if order["event"] == "leader":
-            self.is_in_effect = True
+            self._has_effects = True
         self.reached |= self._restarts_of(order)
 
     def _restarts_of(self, order: RunOrder) -> set[Situation]:
@@ -446,7 +491,7 @@ class Host:
         script = self.script
         self.script = None
         if script is not None and (script.order["event"] != "leader" or not self._settings.lasting):
-            self.is_in_effect = False
+            self._has_effects = False
 
     def _release(self, queue: RunQueue, claim: LeaseClaim) -> None:
         """Send the notice for a lease. Which of its two secrets is revealed says whether the node has exited."""
@@ -496,7 +541,7 @@ class Node:
             self.is_leaving = False
         # If this turn has proposed a lease after that of the other host, the wait for that host has ended.
         if held is not None and held.lease.node != self.raft.id and self.raft.proposal not in (None, earlier_proposal):
-            self._host.reached |= {self._end_of_wait(held.lease.term)}
+            self._host.wait_ended(held.lease.term, self._end_of_wait(held.lease.term))
 
     def _end_of_wait(self, term: Term) -> Situation:
         """Return what has ended the wait for the other host's lease of `term`."""

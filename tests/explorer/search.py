@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from functools import cache
 from typing import NamedTuple
 
+from tests.explorer.blocking_host import BlockingHost
 from tests.explorer.host import HOSTS, Host, Log, Situation, settings_of
 from tests.explorer.states import Event, HostStates, View
 from tests.explorer.switched_host import SwitchedHost, settings_with_power_off
@@ -22,7 +23,7 @@ from zraft.config.job.definition import Mode
 from zraft.config.schema import OnPowerOffFailure
 from zraft.raft.types import NodeId, Term
 from zraft.wire.job_stop import Start, Stop
-from zraft.wire.script_lease import LeaseState, Pause, entry_data
+from zraft.wire.script_lease import LeaseState, Pause, ScriptLease, entry_data
 
 _PAUSE = entry_data(Pause(paused=True))
 _RESUME = entry_data(Pause(paused=False))
@@ -34,6 +35,7 @@ class Bounds(NamedTuple):
     """How far the search goes."""
 
     mode: Mode
+    """With ``any``, the leader hook may exit with 0 and leave a daemon. That needs a follower hook that blocks."""
     ticks: int
     faults: int
     terms: int = 3
@@ -46,13 +48,24 @@ class Bounds(NamedTuple):
     finishes: int | None = None
     """How many planned stops may begin, apart from `stops`; None if the job has no stop grace."""
     power_off: OnPowerOffFailure | None = None
-    """``on_power_off_failure`` of a ``oneshot`` with a power-off hook; None without that hook."""
+    """``on_power_off_failure`` of a job with a power-off hook; None without that hook."""
     is_holder_lost: bool = False
     """Whether the search begins with a lease holder whose host has frozen for good. That allows many more ticks."""
     interruptions: int = 0
     """How often the operator may pause the hooks while the power-off hook runs, without using up a fault."""
+    blocks: bool = False
+    """Whether the follower hook blocks, as by default; otherwise it has ``retry``. With a power-off hook it always does."""
+    begins_with_election: bool = False
+    """Whether the search begins when the second host has won against one that runs the job. That allows more ticks."""
+    has_operator: bool = False
+    """Whether the operator may once stop the service by hand, and say so with ``job start --assume-stopped``."""
     purpose: tuple[Situation, ...] = ()
     """What the search must reach."""
+
+    @property
+    def is_under_rule(self) -> bool:
+        """Whether the next leader waits for a follower hook that succeeds."""
+        return self.blocks or self.power_off is not None
 
 
 # Groups of situations, from which each search below puts its `purpose` together.
@@ -67,6 +80,10 @@ _LONG_STOPS = Situation.LONG_STOP, Situation.CUT_BY_DEADLINE, Situation.RESTART,
 _FINISHED_STOPS = Situation.FINISH_FOR_STOP, Situation.START_DURING_FINISH, *_STOPS
 _CLEAN_STOPS = Situation.NOTICE, Situation.REPORT, Situation.FAILED_STOP
 _POWER_OFFS = Situation.POWER_OFF, Situation.CANCELLED_POWER_OFF, Situation.FAILED_POWER_OFF
+_PARKED = Situation.PARKED_BY_ORDER, Situation.PARKED_BY_DEADLINE, Situation.KILLED_DAEMON
+_BLOCKS = Situation.BLOCK, Situation.REPAIRED_STOP, Situation.END_OF_BLOCK, *_CLEAN_STOPS
+DAEMON = Bounds(Mode.ANY, ticks=0, faults=0, terms=2, blocks=True, begins_with_election=True)
+"""The default pair of hooks, from the election of its holder's successor on. The searches add ticks and faults."""
 SHORT = (
     Bounds(Mode.SERVICE, ticks=2, faults=0, purpose=(*_HANDOVERS, Situation.DEADLINE)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, purpose=(*_FAULTS, Situation.RESTART)),
@@ -92,8 +109,13 @@ SHORT = (
         interruptions=1,
         purpose=(Situation.POWER_OFF, Situation.FAILED_POWER_OFF, Situation.INTERRUPTED_POWER_OFF, Situation.WAIT),
     ),
+    DAEMON._replace(ticks=4, purpose=(*_PARKED, *_BLOCKS, Situation.WAIT)),
+    DAEMON._replace(ticks=1, faults=1, purpose=(*_PARKED, *_FAULTS, Situation.PARKED_BY_CRASH, Situation.BLOCK)),
+    DAEMON._replace(ticks=2, has_operator=True, purpose=(Situation.WORD, Situation.EXCUSE)),
+    Bounds(Mode.ANY, ticks=0, faults=1, terms=2, stops=1, blocks=True, purpose=(*_STOPS, Situation.BLOCK)),
+    Bounds(Mode.SERVICE, ticks=0, faults=1, terms=2, blocks=True, purpose=(*_FAULTS, *_CLEAN_STOPS, Situation.BLOCK)),
 )
-"""The searches of continuous integration. The handover takes `yield_ticks` + 1 for a service, and + 3 for a oneshot."""
+"""The searches of continuous integration. The handover takes `yield_ticks` + 1, or + 3 if it includes the cleanup."""
 LONG = (
     Bounds(Mode.SERVICE, ticks=2, faults=1, purpose=_OF_A_SERVICE),
     Bounds(
@@ -112,6 +134,14 @@ LONG = (
     Bounds(Mode.ONESHOT, ticks=1, faults=0, power_off="block", purpose=_CLEAN_STOPS),
     Bounds(Mode.ONESHOT, ticks=2, faults=1, terms=2, power_off="block", purpose=(*_CLEAN_STOPS, *_POWER_OFFS)),
     Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, power_off="wait", purpose=(*_POWER_OFFS, Situation.WAIT)),
+    DAEMON._replace(ticks=5, purpose=(*_PARKED, *_BLOCKS, Situation.LONGER_WAIT)),
+    DAEMON._replace(faults=2, purpose=(*_FAULTS, Situation.PARKED_BY_CRASH, Situation.EXCUSE, Situation.END_OF_BLOCK)),
+    DAEMON._replace(ticks=2, faults=1, purpose=(*_PARKED, *_BLOCKS, *_FAULTS, Situation.EXCUSE)),
+    DAEMON._replace(ticks=2, terms=3, has_operator=True, purpose=(*_BLOCKS, Situation.WORD)),
+    DAEMON._replace(ticks=2, power_off="block", purpose=(*_PARKED, *_POWER_OFFS)),
+    Bounds(
+        Mode.ANY, ticks=2, faults=0, terms=2, finishes=1, blocks=True, purpose=(*_PARKED, Situation.CUT_BY_DEADLINE)
+    ),
 )
 
 
@@ -124,7 +154,7 @@ class Result(NamedTuple):
     trace: list[str]
     """A shortest sequence of events that leads to a violation; empty if there is none.
 
-    The violations are two jobs at once, a job in spite of a proved stop, and a needless power-off.
+    The violations are two jobs at once, a job in spite of a proved stop, and the objection of a host.
     """
 
 
@@ -149,6 +179,8 @@ class World(NamedTuple):
     """The entry that the newest leader has appended. The next leader may commit it, or lose it."""
     is_promised: bool = False
     """Whether ``job stop`` may have reported success, and no start is committed since."""
+    word: tuple[NodeId, Term] | None = None
+    """The lease whose job the operator has declared stopped. The command may repeat that at any later time."""
 
 
 Step = tuple[int | None, str, World]
@@ -162,24 +194,36 @@ def explore(bounds: Bounds) -> Result:
 
 def _new_host(node: NodeId, bounds: Bounds) -> Host:
     if bounds.power_off is not None:
-        return SwitchedHost(settings_with_power_off(node, bounds.power_off))
+        return SwitchedHost(settings_with_power_off(node, bounds.mode, bounds.power_off))
     settings = settings_of(
         node,
         bounds.mode,
         bounds.yield_ticks,
         restarts_on_success=bounds.restarts,
         has_stop_grace=bounds.finishes is not None,
+        blocks=bounds.blocks,
     )
-    return Host(settings)
+    return BlockingHost(settings) if bounds.blocks else Host(settings)
 
 
-def _is_violation(world: World, views: list[View]) -> bool:
-    """Return whether a power-off is needless, or the job is in effect on more hosts than is allowed."""
-    if any(each.power.needless_run for each in views):
+def _is_violation(world: World, views: list[View], bounds: Bounds) -> bool:
+    """Return whether a host has an objection, or the job is in effect on more hosts than is allowed."""
+    if any(each.service.objection for each in views):
         return True
-    is_excused = any(each.power.has_failed_power_off for each in views)
-    allowed = 0 if world.is_promised else 1
-    return sum(each.is_in_effect for each in views) > allowed and not is_excused
+    if sum(each.is_in_effect for each in views) <= (0 if world.is_promised else 1):
+        return False
+    if bounds.power_off is not None:
+        return not any(each.power.has_failed_power_off for each in views)
+    first, second = views
+    return not (_is_beyond_limit(first, second) or _is_beyond_limit(second, first))
+
+
+def _is_beyond_limit(old: View, new: View) -> bool:
+    """Return whether a service is up because its stop has failed on a silent host, the limit that step 11 states.
+
+    The new leader objects if it was not silent, or had reported the failure. The limit covers no process.
+    """
+    return old.service.has_failed_stop and not old.service.has_processes and new.service.has_waited_out
 
 
 class _Search:
@@ -210,7 +254,7 @@ class _Search:
                 waiting.append(after)
                 views = self._views(after)
                 serving |= {each.term for each in views if each.script == "leader" and each.leads}
-                if _is_violation(after, views):
+                if _is_violation(after, views, self._bounds):
                     return Result(len(parents), frozenset(serving), self._trace(after, parents))
         missed = {*self._bounds.purpose}.difference(self._reached, *(each.reached for each in self._states))
         assert not missed, f"the search has not reached: {', '.join(sorted(missed))}"
@@ -219,11 +263,13 @@ class _Search:
     def _first_world(self) -> World:
         """Return the state in which the search begins."""
         world = World((0, 0), self._bounds.ticks, self._bounds.faults, self._bounds.finishes or 0)
-        if not self._bounds.is_holder_lost:
+        if not (self._bounds.is_holder_lost or self._bounds.begins_with_election):
             return world
         for wanted in ("wins term 1", "its lease is committed"):
             world = next(after for _, text, after in self._steps(world) if text == wanted)
-        return self._at(world, 0, ("suspend",))
+        if self._bounds.is_holder_lost:
+            return self._at(world, 0, ("suspend",))
+        return next(after for host, text, after in self._steps(world) if (host, text) == (1, "wins term 2"))
 
     def _trace(self, world: World, parents: dict[World, World | None]) -> list[str]:
         """Return a line for each event on the way to `world`."""
@@ -238,7 +284,9 @@ class _Search:
             ]
             if world.is_promised:
                 scripts.append("the stop is proved")
-            scripts += [f"but {each.power.needless_run}" for each in self._views(world) if each.power.needless_run]
+            services = dict(zip(HOSTS, (each.service for each in self._views(world)), strict=True))
+            scripts += [f"{name} has a parked daemon" for name, each in services.items() if each.is_parked]
+            scripts += [f"but {each.objection}" for each in services.values() if each.objection]
             lines.append(f"{self._bounds.ticks - world.ticks} s  {who + text:56}{', '.join(scripts)}".rstrip())
             world = before
         return lines[::-1]
@@ -279,6 +327,8 @@ class _Search:
                 continue
             if self._bounds.power_off is not None:
                 yield from self._steps_of_power(world, host, view, views[1 - host])
+            if self._bounds.is_under_rule:
+                yield from self._steps_of_service(world, host, view, views[1 - host])
             if view.power.is_suspended:
                 continue
             if view.is_up and not view.is_frozen:
@@ -292,28 +342,48 @@ class _Search:
 
     def _steps_of_power(self, world: World, host: int, view: View, other: View) -> Iterator[Step]:
         """Yield the further events of a host with a power-off hook."""
-        with_fault_spent = world._replace(faults=world.faults - 1)
-        is_involved = view.is_in_effect or view.leads or view.is_holder
-        if world.faults and is_involved:
-            yield host, "the host loses power", self._at(with_fault_spent, host, ("lose_power",))
         if view.power.is_suspended:
             yield host, "the host resumes", self._at(world, host, ("resume",))
             return
-        if world.faults and is_involved:
-            yield host, "the host freezes", self._at(with_fault_spent, host, ("suspend",))
+        if world.faults and _is_involved(view):
+            yield host, "the host freezes", self._at(world._replace(faults=world.faults - 1), host, ("suspend",))
         if view.script == "power_off" and not view.power.has_switched:
             switched = self._at(world, host, ("switch",))
             yield host, "its hook turns the other host off", self._at(switched, 1 - host, ("lose_power",))
-        if view.is_up and not view.is_frozen and not view.is_holder:
+
+    def _steps_of_service(self, world: World, host: int, view: View, other: View) -> Iterator[Step]:
+        """Yield the further events of a host whose follower hook blocks."""
+        if world.faults and _is_involved(view):
+            yield host, "the host loses power", self._at(world._replace(faults=world.faults - 1), host, ("lose_power",))
+        if not view.is_up or view.is_frozen or view.power.is_suspended:
+            return
+        # Only the power-off hook also asks what a node has heard before and after its wait.
+        if view.service.is_waiting or (self._bounds.power_off is not None and not view.is_holder):
             yield from self._messages(world, host, other)
+        if self._bounds.has_operator:
+            yield from self._steps_of_operator(world, host, view)
+
+    def _steps_of_operator(self, world: World, host: int, view: View) -> Iterator[Step]:
+        """Yield the operator's word, which is true when it is first given, and its arrival at a node."""
+        lease = _last_lease(world.log)
+        if world.word is not None:
+            text = f"is told that the job of term {world.word[1]} is stopped"
+            yield host, text, self._at(world, host, ("hear_operator", *world.word))
+        elif lease is not None and view.leads and lease.term < view.term:
+            holder = HOSTS.index(lease.node)
+            service = self._views(world)[holder].service
+            if service.has_failed_stop and not service.has_processes:
+                stopped = self._at(world._replace(word=(lease.node, lease.term)), holder, ("stop_by_hand",))
+                yield holder, "the operator stops the service by hand", stopped
 
     def _messages(self, world: World, host: int, other: View) -> Iterator[Step]:
         """Yield what a node may receive from the other host. That matters only while the other has the last lease."""
         if not _has_lease(world, 1 - host):
             return
-        if other.power.gives_signs_of_life:
-            yield host, "hears the other host's guard", self._at(world, host, ("hear", None))
-        for each in sorted(other.power.heartbeats):
+        for sign in sorted(other.service.signs, key=lambda each: (each.term, each.failure)):
+            text = f"hears the other guard: {sign.failure or 'still stopping'}"
+            yield host, text, self._at(world, host, ("hear_guard", sign))
+        for each in sorted(other.service.heartbeats):
             text = f"hears a report of term {each.term}: cleanup {each.cleanup}"
             yield host, text, self._at(world, host, ("hear", each))
 
@@ -342,7 +412,7 @@ class _Search:
         def commit(data: bytes) -> World:
             return world._replace(log=(*world.log, (world.term, data)), proposal=None)
 
-        must_report = self._bounds.power_off is not None and _has_lease(world, host)
+        must_report = self._bounds.is_under_rule and _has_lease(world, host)
         if world.term < self._bounds.terms:
             won = world._replace(term=world.term + 1, leader=host, proposal=None)
             yield host, f"wins term {won.term}", tell(won)
@@ -372,17 +442,23 @@ class _Search:
             yield host, "learns late that its lease is committed", self._at(world, host, late)
 
 
+def _is_involved(view: View) -> bool:
+    """Return whether a fault of the whole host would look different from a partition."""
+    return view.is_in_effect or view.leads or view.is_holder
+
+
 def _has_lease(world: World, host: int) -> bool:
     """Return whether the last committed lease is that of a host."""
-    return _holder_of(world.log) == HOSTS[host]
+    lease = _last_lease(world.log)
+    return lease is not None and lease.node == HOSTS[host]
 
 
 @cache
-def _holder_of(log: Log) -> NodeId | None:
+def _last_lease(log: Log) -> ScriptLease | None:
     state = LeaseState()
     for term, data in log:
         state.apply(data, term, 0)
-    return None if state.held is None else state.held.lease.node
+    return None if state.held is None else state.held.lease
 
 
 def _commands(world: World, bounds: Bounds) -> Iterator[tuple[str, World]]:
@@ -414,8 +490,14 @@ def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
         yield "its power_off script fails", ("end_script", 1)  # The backoff limits the retries.
         if view.power.has_switched:
             yield "its power_off script exits with 0", ("end_script", 0)
+    elif view.service.has_daemon:
+        yield "its daemon exits", ("end_script", 0)
+    elif view.script == "leader" and mode is Mode.ANY:
+        yield "its leader script exits with 0, and leaves a daemon", ("launch",)
     elif view.script == "follower" or (view.script and mode is Mode.ONESHOT):
         yield f"its {view.script} script exits with 0", ("end_script", 0)
+    if view.service.is_parked:
+        yield "its parked daemon exits", ("end_daemon",)
     if not view.is_up:
         yield "the node starts", ("start",)
     elif view.is_frozen:
@@ -426,13 +508,13 @@ def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
 
 def _faults(view: View, bounds: Bounds) -> Iterator[tuple[str, Event]]:
     """Yield the faults of a host. An idle follower gets none, because they would look like a partition."""
-    if view.script in ("leader", "follower") and not view.is_terminated:
+    if view.script in ("leader", "follower") and not (view.is_terminated or view.service.has_daemon):
         yield f"its {view.script} script fails", ("end_script", 1)
     if view.script == "leader" and not view.is_terminated and bounds.restarts:
         yield "its leader script exits with 0", ("end_script", 0)
     if view.leads and view.is_holder and not view.is_frozen:
         yield "the operator restarts the script", ("restart_script",)
-    if view.is_up and (view.leads or view.is_holder or view.script):
+    if view.is_up and (view.leads or view.is_holder or view.script or view.service.is_parked):
         yield "the node crashes", ("crash",)
         yield "the guard crashes", ("crash_guard",)
         if not view.is_frozen:

@@ -11,8 +11,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from tests.explorer.blocking_host import BlockingHost, Heartbeat
 from tests.explorer.host import Host, Situation
-from tests.explorer.switched_host import Heartbeat, SwitchedHost
+from tests.explorer.switched_host import SwitchedHost
 from zraft.hooks.deciding.following import Following
 from zraft.hooks.deciding.health_check import CheckContext
 from zraft.hooks.deciding.last_run import LastRun
@@ -39,10 +40,23 @@ class PowerView(NamedTuple):
     is_suspended: bool = False
     has_switched: bool = False
     has_failed_power_off: bool = False
-    needless_run: str = ""
+
+
+class ServiceView(NamedTuple):
+    """What the search must know of a host whose follower hook blocks. See `BlockingHost`."""
+
+    objection: str = ""
+    has_daemon: bool = False
+    """Whether the running leader hook has exited, and left a daemon."""
+    is_parked: bool = False
+    has_processes: bool = False
+    has_failed_stop: bool = False
+    has_waited_out: bool = False
+    is_waiting: bool = False
     heartbeats: frozenset[Heartbeat] = frozenset()
     """The heartbeats that the other host may receive now."""
-    gives_signs_of_life: bool = False
+    signs: frozenset[Notice] = frozenset()
+    """The signs of life that the other host may receive now."""
 
 
 class View(NamedTuple):
@@ -59,6 +73,7 @@ class View(NamedTuple):
     is_frozen: bool
     has_late_reports: bool
     power: PowerView
+    service: ServiceView
     term: Term = 0
     leads: bool = False
     is_holder: bool = False
@@ -164,14 +179,23 @@ def _copy(item: Any, made: dict[int, Any]) -> Any:
 def _power_view_of(host: Host) -> PowerView:
     if not isinstance(host, SwitchedHost):
         return PowerView()
+    return PowerView(host.is_suspended, host.has_switched, host.has_failed_power_off)
+
+
+def _service_view_of(host: Host) -> ServiceView:
+    if not isinstance(host, BlockingHost):
+        return ServiceView()
     heartbeat = host.heartbeat
-    return PowerView(
-        is_suspended=host.is_suspended,
-        has_switched=host.has_switched,
-        has_failed_power_off=host.has_failed_power_off,
-        needless_run=host.needless_run,
+    return ServiceView(
+        objection=host.objection,
+        has_daemon=host.script is not None and host.script.has_daemon,
+        is_parked=host.parked is not None,
+        has_processes=host.has_processes,
+        has_failed_stop=host.has_failed_stop,
+        has_waited_out=host.has_waited_out,
+        is_waiting=host.is_waiting,
         heartbeats=host.clean_heartbeats if heartbeat is None else host.clean_heartbeats | {heartbeat},
-        gives_signs_of_life=host.gives_signs_of_life,
+        signs=host.signs_of_life | host.failure_notices,
     )
 
 
@@ -187,6 +211,7 @@ def _view_of(host: Host) -> View:
         is_frozen=host.is_frozen,
         has_late_reports=host.late_reports is not None,
         power=_power_view_of(host),
+        service=_service_view_of(host),
     )
     if node is None:
         return view

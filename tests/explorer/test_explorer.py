@@ -6,8 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.explorer.host import Host, Situation, settings_of
-from tests.explorer.search import SHORT, Bounds, explore
+from tests.explorer.search import DAEMON, SHORT, Bounds, explore
 from zraft.config.job.definition import Mode
+from zraft.hooks.guard.run_queue import RunQueue
+from zraft.replica.job.last_holder import LastHolder
 from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.replica.job.power_off import PowerOff
 from zraft.wire.job_stop import Stop
@@ -89,6 +91,27 @@ def test_success_at_the_commit_of_a_stop_gives_the_shortest_trace(monkeypatch: p
 def test_no_service_starts_beside_one_whose_stop_has_failed() -> None:
     purpose = Situation.NOTICE, Situation.REPORT, Situation.FAILED_STOP
     assert explore(Bounds(Mode.ONESHOT, ticks=0, faults=1, terms=2, power_off="block", purpose=purpose)).trace == []
+
+
+def test_daemon_outlasts_its_follower_hook_but_not_the_lease() -> None:
+    purpose = Situation.PARKED_BY_ORDER, Situation.PARKED_BY_DEADLINE, Situation.KILLED_DAEMON, Situation.NOTICE
+    assert explore(DAEMON._replace(ticks=1, purpose=purpose)).trace == []
+
+
+def test_failed_stop_blocks_until_a_retry_succeeds() -> None:
+    purpose = Situation.BLOCK, Situation.REPAIRED_STOP, Situation.END_OF_BLOCK
+    assert explore(DAEMON._replace(ticks=2, purpose=purpose)).trace == []
+
+
+def test_daemon_that_is_not_parked_gives_the_shortest_trace(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(RunQueue, "launched", lambda self: None)
+    trace = explore(DAEMON).trace
+    assert len(trace) == 2 and trace[-1].endswith("but its daemon is signalled before the follower hook has run")
+
+
+def test_failure_that_does_not_block_gives_the_shortest_trace(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(LastHolder, "failure", "")
+    assert explore(DAEMON._replace(faults=1)).trace[-1].endswith("but time ends its wait after a failure")
 
 
 def test_power_off_that_is_due_at_once_gives_the_shortest_trace(monkeypatch: pytest.MonkeyPatch) -> None:

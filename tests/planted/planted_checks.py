@@ -294,6 +294,12 @@ CHECKS = {
         _pytest("tests/explorer/test_explorer.py", "-k", "short_form and block", "--timeout=0"),
         _failed_test,
     ),
+    "explored-daemon": Check(
+        _pytest(
+            "tests/explorer/test_explorer.py", "-k", "outlasts or blocks_until or short_form and any", "--timeout=0"
+        ),
+        _failed_test,
+    ),
     "explored-interruption": Check(
         _pytest("tests/explorer/test_explorer.py", "-k", "short_form and wait", "--timeout=0"),
         _failed_test,

@@ -88,7 +88,7 @@ Why the lease is safe:
     is down when the wait ends. If it fails there, nothing can tell the leader; only a power-off hook covers that.
 
     The wait is by time alone in three cases. A process that survives SIGKILL hangs in the kernel, and runs no more
-    code. An operator has removed the holder. Or all nodes that heard of the failure have restarted.
+    code. An operator has removed the holder. Or this leader has not heard of the failure, or has restarted since.
 12. A leader hook that has exited with 0 may have left a daemon, which the cleanup must find alive. So the guard *parks*
     that run in place of ending it, and starts the cleanup. Step 1 then holds with the longer ``handover_ms``:
 
