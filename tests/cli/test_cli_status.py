@@ -127,7 +127,7 @@ def test_status_begins_with_the_verdict_and_fits_80_columns(start, cluster_file)
 
 def test_status_check_ends_with_3_unless_a_leader_serves(start, cluster_file):
     start("n1")
-    for words in ((), ("n1",), ("--json",)):
+    for words in ((), ("--json",)):
         plain = run(*words, "--config", str(cluster_file), cwd=Path("/"))
         assert plain.returncode == 0
         checked = run(*words, "--check", "--config", str(cluster_file), cwd=Path("/"))

@@ -43,7 +43,6 @@ def test_only_the_word_for_the_awaited_node_ends_a_block(cluster):
     assert "takes no NODE" in said(cluster, "status", "--check", new, code=2)
     assert f"--assume-stopped {old}" in said(cluster, "job", "start", "--timeout", "1", code=1)
     assert f"waits for {old}" in said(cluster, "job", "start", "--assume-stopped", new, code=2)
-    assert "--yes" in said(cluster, "member", "remove", old, code=2)
     assert not (cluster.place / f"up.{new}").exists()
     assert assume(cluster, old) == new
     assert not cluster.statuses(old)[old].condition.owes_cleanup

@@ -98,18 +98,16 @@ def test_restart_deploys_a_release_while_a_standby_is_down(cluster):
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
-def test_restart_rolls_a_broken_release_back(cluster, nodes):
+def test_rollback_of_a_release_with_a_broken_stop_needs_the_word_of_the_operator(cluster, nodes):
     cluster.up("--wait", *PAIR, nodes=nodes)
     deploy(cluster, "2")
     for name in ("start.sh", "stop.sh"):
         (cluster.place / "2" / name).write_text("a typo (\n")
     assert "exit code 2" in cluster.run("job", "restart", code=1).stderr
-    where = "every node" if nodes > 1 else "n1"
-    eventually("the hook has failed everywhere", lambda: f"fails on {where}" in cluster.run("status").stdout)
+    eventually("the failed stop blocks the job", lambda: job(cluster, "status", code=1)["cause"] == "takeover_blocked")
     deploy(cluster, "3")
-    done = cluster.run("job", "restart")
+    job(cluster, "start", "--assume-stopped", job(cluster, "status", code=1)["power_off"]["node"])
     assert [each.partition("-")[2] for each in copies(cluster)] == ["3"]
-    assert "may still be up" in done.stderr
     deploy(cluster, "4")
     cluster.run("job", "restart")
     assert [each.partition("-")[2] for each in copies(cluster)] == ["4"]
@@ -120,7 +118,7 @@ def test_restart_with_a_failed_follower_hook_exits_with_1_and_leaves_no_stop(clu
     break_stop(cluster)
     deploy(cluster, "2")
     assert "follower hook failed on n1" in cluster.run("job", "restart", code=1).stderr
-    assert copies(cluster) == ["n1-1", "n1-2"]
+    assert copies(cluster) == ["n1-1"]
     assert cluster.run("status").stdout.startswith("FAILING")
 
 
@@ -155,10 +153,10 @@ def test_failed_cleanup_names_its_file_and_stays_in_its_release(cluster):
     said = cluster.run("job", "stop", code=1).stderr
     assert f"{cluster.place}/1/stop.sh" in said and "stays stopped until you run: zraft job start" in said
     cluster.run("cluster", "restart", code=1)
-    job(cluster, "start")
-    assert cluster.run("status").stdout.startswith("FAILING")
+    assert "--assume-stopped n1" in cluster.run("job", "start", code=1).stderr
     busy.unlink()
-    job(cluster, "stop", "--strict")
+    eventually("the retry succeeds", lambda: copies(cluster) == ["n1-2"], 60)
+    job(cluster, "stop")
     assert copies(cluster) == []
 
 
@@ -233,7 +231,7 @@ def test_start_script_without_a_follower_script_is_a_doubt_each_time(cluster, ha
         add_stop_hook(cluster)
         cluster.control("restart")
         job(cluster, "start")
-    assert [each["kind"] for each in job(cluster, "stop")["doubts"]] == ["no_follower_script"]
+    assert [each["kind"] for each in job(cluster, "stop", "--no-strict")["doubts"]] == ["no_follower_script"]
     said = cluster.run("job", "stop", "--strict", code=1).stderr
     assert "n1" in said and said.endswith("stays stopped until you run: zraft job start\n")
 
@@ -243,9 +241,10 @@ def test_earlier_holder_is_a_doubt_while_away_and_a_failure_once_back(cluster):
     first = job(cluster, "status")["node"]
     break_stop(cluster, first)
     cluster.run("cluster", "stop", first, code=1)
-    eventually("the job has moved", lambda: len(copies(cluster)) == 2)
-    assert [(each["node"], each["kind"]) for each in job(cluster, "stop")["doubts"]] == [(first, "silent")]
-    cluster.run("job", "stop", "--strict", code=1)
+    job(cluster, "start", "--assume-stopped", first)
+    doubts = job(cluster, "stop", "--no-strict")["doubts"]
+    assert [(each["node"], each["kind"]) for each in doubts] == [(first, "silent")]
+    cluster.run("job", "stop", code=1)
     cluster.control("start", first)
     assert f"may still run on {first}" in cluster.run("job", "stop", code=1).stderr
     assert cluster.run("status").stdout.startswith("FAILING")

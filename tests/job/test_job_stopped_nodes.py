@@ -8,7 +8,7 @@ import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.job_trials import job
-from tests.support.awaiting import PATIENCE_S
+from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.executables import write_script
 from zraft.config.edit import with_value
 
@@ -121,7 +121,7 @@ def test_foreground_cluster_keeps_its_exit_code(cluster):
 def test_member_removal_asks_on_a_terminal_and_warns_otherwise(cluster):
     cluster.up("--wait", *PAIR, nodes=3)
     first = break_holder(cluster)
-    cluster.run("member", "drain", first)
+    assert f"--assume-stopped {first}" in cluster.run("member", "drain", first, code=1).stderr
     ours, theirs = os.openpty()
     with open(ours, "wb", 0) as keyboard, open(theirs) as terminal:
         keyboard.write(b"n\n")
@@ -138,6 +138,6 @@ def test_member_removal_asks_on_a_terminal_and_warns_otherwise(cluster):
     assert (asked.returncode, named(asked.stderr)) == (2, [first])
     assert "no longer reports that service" in asked.stderr
     assert named(cluster.run("member", "remove", first, "--yes", "--json").stderr) == [first]
-    (second,) = {*copies(cluster)} - {first}
+    (second,) = eventually("the lease has expired", lambda: {*copies(cluster)} - {first}, 60)
     (cluster.place / f"busy-{second}").touch()
     assert named(cluster.run("member", "remove", second).stderr) == [second]

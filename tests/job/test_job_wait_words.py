@@ -16,6 +16,7 @@ from zraft.admin.observe.findings import Level, Verdict
 from zraft.admin.observe.verdict import judge
 from zraft.cli.job.history import _keys, _line
 from zraft.cli.status import _enforce
+from zraft.client.observe.finish_watch import OBSTACLE_S, FinishWatch
 from zraft.client.observe.ready_wait import awaited_run, drain_notes
 from zraft.errors import ZraftError
 from zraft.hooks.deciding.restart_policy import OnFailure
@@ -81,6 +82,16 @@ def test_drain_ends_with_the_way_out(waiting):
     statuses = with_lease(waiting, power_off=FAILED)
     with pytest.raises(ZraftError, match=f"n1 is drained, but the job cannot start.*{WAY_OUT}"):
         list(drain_notes("n1", awaited_run(statuses, 0, "n1"), statuses))
+
+
+@pytest.mark.parametrize(("due_in_ms", "gives_up"), [(None, True), (9_000, False)])
+def test_commands_give_a_failed_stop_a_moment_unless_a_power_off_is_due(waiting, due_in_ms, gives_up):
+    statuses = with_lease(waiting, power_off=replace(FAILED, state=HolderState.SILENT, due_in_ms=due_in_ms))
+    watch = FinishWatch()
+    watch.take(statuses, 0)
+    assert not watch.obstacle
+    watch.take(statuses, OBSTACLE_S)
+    assert watch.obstacle.endswith(WAY_OUT) is gives_up
 
 
 def test_transfer_waits_long_only_for_processes_that_may_need_a_kill(waiting):

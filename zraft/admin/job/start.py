@@ -144,9 +144,8 @@ class StartWait:
         if self._finish.finishing:
             lack += ". That goes on, and the new run starts afterwards"
         if now >= self._began + self._timeout_s:
-            raise ZraftError(
-                f"{self._done}, but after the --timeout of {self._timeout_s:g} s, {lack}; see zraft job status"
-            )
+            hint = "" if "Run: " in lack else "; see zraft job status"  # It would be copied with the command.
+            raise ZraftError(f"{self._done}, but after the --timeout of {self._timeout_s:g} s, {lack}{hint}")
         # A handover is slow if the old run had to finish first, which was reported already.
         is_expected = self._finish.has_begun and job.cause is Cause.SLOW_HANDOVER
         if words is not None and job.cause not in self._told and not is_expected:

@@ -19,7 +19,7 @@ from zraft.wire.script_lease import Finishing, RunState, StopCause, StopResult
 
 PROGRESS_EVERY_S = 10.0
 OBSTACLE_S = 5.0
-"""How long a command waits for a leader or a fit node once the job is no longer finishing."""
+"""How long a command waits for a leader, a fit node or the retry of a failed stop, once the job is not finishing."""
 GOES_ON = "The stop goes on. Run: zraft job status"
 """Ends the error of a command that gives up while the job is finishing."""
 
@@ -39,7 +39,7 @@ class FinishWatch:
         self.sentence = ""
         """The progress at the last look; empty if the job was not finishing."""
         self.obstacle = ""
-        """Why no run follows the one that was finishing, so that waiting does not help."""
+        """Why no run follows the last one, so that waiting does not help."""
         self._note = note
         self._holder: Status | None = None
         """The last status that showed the job finishing."""
@@ -65,12 +65,11 @@ class FinishWatch:
             self._holder = statuses[run.node]
             self.sentence = finishing_sentence(run.node, self.finishing)
             self._note_progress(self.finishing.cause, now)
-        if self._holder is None:
-            return
-        if not self._has_noted_end and (end := _bad_end(self._holder, job)):
+        if self._holder is not None and not self._has_noted_end and (end := _bad_end(self._holder, job)):
             self._has_noted_end = True
             self._note(end)
-        obstacle = "" if self.finishing else _obstacle(job)
+        obstacle = _obstacle(job) if self.has_begun and not self.finishing else ""
+        obstacle = obstacle or _failed_stop(job)
         self._blocked_since = min(self._blocked_since, now) if obstacle else inf
         self.obstacle = obstacle if now >= self._blocked_since + OBSTACLE_S else ""
 
@@ -104,6 +103,15 @@ def _bad_end(before: Status, job: JobState) -> str:
     if result == StopResult.CUT_SHORT or (is_running and has_less_time):
         return f"a fault cut the stop short on {node}, so the job may not have finished its work"
     return ""
+
+
+def _failed_stop(job: JobState) -> str:
+    """Return that the job's last node has failed to stop it, with the ways out; empty if a power-off is due."""
+    holder = job.facts.lease.power_off
+    if job.cause is not Cause.TAKEOVER_BLOCKED or holder is None or holder.due_in_ms is not None:
+        return ""
+    words = explain(job)
+    return "" if words is None else words.line
 
 
 def _obstacle(job: JobState) -> str:

@@ -167,14 +167,8 @@ def await_drain(
     """Wait until the job has left a drained node; raise `ZraftError` if the drain has not worked."""
     watch = FinishWatch(note)  # Reports the progress of a job that is finishing.
 
-    has_noted_block = False
-
     def look() -> Statuses:
-        nonlocal has_noted_block
         statuses = ask()
-        if not has_noted_block and (run := awaited_run(statuses, 0, node)).is_blocked:
-            has_noted_block = True
-            note(f"waiting, since {run.text}")
         watch.take(statuses, monotonic())
         if watch.obstacle:
             raise ZraftError(f"{node} is drained, but {watch.obstacle}")
