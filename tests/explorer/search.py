@@ -287,7 +287,7 @@ class _Search:
             services = dict(zip(HOSTS, (each.service for each in self._views(world)), strict=True))
             scripts += [f"{name} has a parked daemon" for name, each in services.items() if each.is_parked]
             scripts += [f"but {each.objection}" for each in services.values() if each.objection]
-            lines.append(f"{self._bounds.ticks - world.ticks} s  {who + text:56}{', '.join(scripts)}".rstrip())
+            lines.append(f"{self._bounds.ticks - world.ticks} s  {who + text:55} {', '.join(scripts)}".rstrip())
             world = before
         return lines[::-1]
 

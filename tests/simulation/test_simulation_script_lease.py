@@ -173,9 +173,10 @@ def test_scripts_never_overlap_within_clock_bound(monkeypatch: Patch) -> None:
 def hung(seed: int, *, strict: bool) -> int:
     """Pause the node with the slowest clock repeatedly while it holds the lease. Return the number of overlaps.
 
-    Its priority is higher, so it becomes leader again each time. Its guard continues, as late as it may be.
+    Its priority is higher, so it becomes leader again each time. Its guard continues, as late as it may be. The follower
+    hook does not block, since the guard's signs of life would make the next leader wait longer than the bound.
     """
-    yields = {"leader_mode": "service", "yield_timeouts": 3.0, "priorities": (2, 1, 1)}
+    yields = {"leader_mode": "service", "yield_timeouts": 3.0, "priorities": (2, 1, 1), "follower_retries": True}
     simulation = Simulation(plan(seed, faults={"clock_rate": 1e12, "guard_late": 1.0}, **yields))
     scripts = simulation.context.checker.scripts
     scripts.strict = strict
@@ -250,7 +251,7 @@ def test_accepting_forged_notices_is_a_violation(monkeypatch: Patch) -> None:
 
 def time_without_lease(seed: int, *, lose_notices: bool) -> float:
     """Kill the leader. Return the milliseconds of true time until the next leader script starts."""
-    simulation = Simulation(plan(seed, faults={}, leader_mode="any", yield_timeouts=3.0))
+    simulation = Simulation(plan(seed, faults={}, leader_mode="any", yield_timeouts=3.0, follower_retries=True))
     context = simulation.context
     tokens = context.checker.scripts.tokens
     for node in simulation.nodes.values():
