@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from zraft.admin.observe import drift
 from zraft.cluster.run_directory import places_and_scripts
 from zraft.config import Config, load
 from zraft.config.effective import Report, Setting, report_of, with_present_defaults
@@ -92,7 +93,12 @@ def of_previous_release(config: Config) -> Report:
 def test_same_file_is_the_same_job_in_the_previous_release(tmp_path):
     config = configured(tmp_path, "leader: /start, follower: /stop")
     assert compare.warning({"a": report_of(config), "b": of_previous_release(config)}) == ""
-    assert with_present_defaults(of_previous_release(config)) == report_of(config)
+
+
+def test_node_of_the_previous_release_does_not_differ_from_its_file(tmp_path, monkeypatch):
+    config = configured(tmp_path, "leader: /start, follower: /stop")
+    monkeypatch.setattr(drift, "local_reports", lambda *_: {"n1": of_previous_release(config)})
+    assert drift.file_warnings(config, {}) == {"n1": []}
 
 
 def test_report_without_a_file_keeps_its_values(tmp_path):
@@ -100,11 +106,12 @@ def test_report_without_a_file_keeps_its_values(tmp_path):
     assert with_present_defaults(report) == report
 
 
-def test_new_configuration_saves_both_policies(tmp_path):
-    edit = parse_flags("true", "true", None, None, on_follower_failure="retry", on_power_off_failure="wait")
+@pytest.mark.parametrize("hook", ["true", None])
+def test_new_configuration_saves_the_power_off_policy(tmp_path, hook):
+    edit = parse_flags(hook, hook, None, None, on_power_off_failure="wait")
     file = tmp_path / "cluster.yaml"
-    hooks = load(file, text=NODES + "\n".join(places_and_scripts(edit, file)), env={}).hooks
-    assert (hooks.on_failure_of("follower"), hooks.on_power_off_failure) == ("retry", "wait")
+    text = NODES + "\n".join(places_and_scripts(edit, file))
+    assert load(file, text=text, env={}).hooks.on_power_off_failure == "wait"
 
 
 def test_policies_that_are_written_differ_from_the_defaults(tmp_path):

@@ -72,10 +72,11 @@ def file_warnings(
         except ConfigError as error:
             found[name] = [f"its file is invalid now: {error.mistakes[0]}"]
             continue
+        running = with_present_defaults(report).settings
         # The options for which the command would print another value than the node runs with.
-        misleading = {key for key, _, _ in differences(report.settings, own) if key.startswith(f"{shown}.")}
+        misleading = {key for key, _, _ in differences(running, own) if key.startswith(f"{shown}.")}
         found[name] = []
-        for key, runs, wanted in differences(with_present_defaults(report).settings, written):
+        for key, runs, wanted in differences(running, written):
             only_replaces_default = runs.beats_file and not wanted.is_from_file
             if only_replaces_default and key not in misleading:
                 continue
@@ -83,7 +84,7 @@ def file_warnings(
                 found[name].append(_describe(key, runs, wanted, report))
         found[name] += [
             f"{key}: runs with {runs}; {wanted} comes from {wanted.origin} in this shell"
-            for key, runs, wanted in differences(with_present_defaults(report).settings, own)
+            for key, runs, wanted in differences(running, own)
             if key in misleading and wanted.beats_file
         ]
     return found
