@@ -164,7 +164,7 @@ def test_each_setting_of_a_hook_is_compared_unless_a_node_lacks_it(tmp_path, fie
     """A comparison left one setting out, and reported no change, in supercheck-io/supercheck#298."""
     service = {"leader": {"mode": "service"}}
     answers = pair_of(tmp_path, service, service)
-    answers["n1"].settings["settings"][f"hooks.leader.{field}"] = ["other", "default", ""]
+    answers["n1"].settings["settings"][f"hooks.leader.{field}"] = ["other", "/cluster.yaml:1", ""]
     assert f": {field} (n1 vs n2);" in drift.job_warning(answers)
     del answers["n2"].settings["settings"][f"hooks.leader.{field}"]
     assert drift.job_warning(answers) == ""
