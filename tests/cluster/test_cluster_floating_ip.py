@@ -108,7 +108,7 @@ BOTH = ["/usr/bin/env", "zraft-floating-ip", "10.0.0.100/24", "fd00::100/64"]
 def test_scripts_go_behind_the_addresses_and_keep_the_default_limits(tmp_path):
     text = written(tmp_path, "hooks: {leader: /a, follower: /b}\n", addresses=BOTH[2:])
     assert yaml.safe_load(text)["hooks"] == {
-        "leader": {"run": [*BOTH, "--", "/a"], "mode": "service"},
+        "leader": {"run": [*BOTH, "--", "/a"]},
         "follower": {"run": [*BOTH, "--", "/b"]},
     }
 

@@ -33,12 +33,17 @@ def load(place: Path, hooks: str, **env: str) -> config.Config:
         ("leader: {run: /a, mode: service}, follower: {run: /b, on_failure: ignore}", False, False, False, 6_500),
         ("leader: {run: /a, mode: oneshot}, follower: {run: /b, on_failure: ignore}", False, False, True, 72_000),
         ("leader: /a, follower: {run: /b, on_failure: retry}, power_off: /c", True, True, True, 72_000),
+        ("leader: {run: [IP, --, /a]}, follower: {run: [IP, --, /b]}", True, True, True, 72_000),
+        ("leader: {run: [IP, --, /a], mode: service}, follower: {run: [IP, --, /b]}", True, False, True, 72_000),
+        ("leader: {run: [IP, --, /a]}, follower: {run: [IP]}", False, False, False, 6_500),
+        ("leader: {run: [IP], mode: service}, follower: {run: [IP]}", False, False, False, 6_500),
         ("leader: /a", False, False, False, 6_500),
         ("leader: /a, follower: follower.sh", False, False, False, 6_500),
         ("leader: leader.sh, follower: /b", False, False, False, 6_500),
     ],
 )
 def test_follower_hook_of_the_user_blocks_unless_it_opts_out(hooks, blocks, spares_daemon, lasting, handover_ms):
+    hooks = hooks.replace("IP", "/usr/bin/env, zraft-floating-ip, 10.0.0.9/24")
     settings = hook_settings(load(bundled.DIRECTORY, hooks), "n1", {})
     assert (settings.needs_clean_stop, settings.spares_daemon("follower")) == (blocks, spares_daemon)
     assert (settings.lasting, settings.handover_ms) == (lasting, handover_ms)

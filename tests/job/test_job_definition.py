@@ -9,6 +9,7 @@ from zraft.config import HookCheck, HookProgram, Hooks
 from zraft.config.job.definition import Arguments, Check, Hook, Job, Script, ShellLine, mode_of, settings_in
 from zraft.config.job.edit import JobEdit, TypedLine
 from zraft.config.up_options import Additions, steps_of
+from zraft.job import bundled
 
 HOLDER = ("/usr/bin/env", "zraft-floating-ip", "10.0.0.9/24")
 BEGINNINGS = st.sampled_from([("/job",), ("/bin/sh", "-c"), HOLDER, ("/opt/zraft-floating-ip", "--oneshot")])
@@ -54,6 +55,14 @@ def test_command_is_found_behind_the_addresses(words, command):
 )
 def test_mode_is_given_or_implied(program, mode):
     assert mode_of(Job.of(Hooks(program)).leader) == mode
+
+
+@pytest.mark.parametrize(
+    ("follower", "mode"),
+    [((*HOLDER, "--", "/stop"), None), (HOLDER, "service"), ((str(bundled.DIRECTORY / "follower.sh"),), "service")],
+)
+def test_command_behind_floating_ips_may_exit_only_with_a_follower_hook_of_the_user(follower, mode):
+    assert bundled.job_mode(Job.of(Hooks(HookProgram((*HOLDER, "--", "/job")), HookProgram(follower)))) == mode
 
 
 def test_flags_reach_a_node_with_their_types():

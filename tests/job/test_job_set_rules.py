@@ -17,9 +17,11 @@ from zraft.cluster.note import Note
 from zraft.config import load
 from zraft.config.edit import with_value
 from zraft.config.effective import report_of
+from zraft.config.job.definition import Job
 from zraft.errors import ConfigError
 from zraft.files import Lock
 from zraft.job import bundled
+from zraft.job.bundled import job_mode
 from zraft.job.checking.start_check import check_hooks
 from zraft.job.flags import parse_flags
 from zraft.storage.segments import LOCK_NAME
@@ -135,7 +137,9 @@ def test_program_that_is_found_elsewhere_is_a_difference(job, here, monkeypatch)
 def test_floating_ips_stay_until_the_job_is_removed(job):
     edit(run=["/usr/bin/env", "zraft-floating-ip", "127.0.0.9/8@lo"], mode="service")
     assert job("set", "--leader-script", "./a")["kept"]["floating_ips"] == ["127.0.0.9/8@lo"]
-    assert job("show")["leader"]["mode"] == "service"
+    assert job_mode(Job.of(load(FILE).hooks)) == "service"
+    job("set", "--follower-script", "./b")
+    assert job_mode(Job.of(load(FILE).hooks)) is None
     assert job("remove")["rewrite_unit"]
     assert job("show")["floating_ips"] == []
 

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from zraft.errors import ZraftError
-from zraft.floating_ip.address import FloatingIp, Interface, delete, own_macs, read_and_run, read_interfaces
+from zraft.floating_ip.address import FloatingIp, Interface, delete, own_macs, read_and_run, read_interfaces, remove
 from zraft.system.neighbours import PROBE_WAIT_S, announce, in_use
 from zraft.system.procfs import promote_secondaries
 
@@ -105,6 +105,13 @@ class Holder:
             if time.monotonic() >= until:
                 raise ZraftError(f"{missing[0].address} has not become usable on {self._places[missing[0]].name}")
             time.sleep(PROBE_WAIT_S)
+
+    def give_up(self) -> None:
+        """Remove the addresses. The caller renews them no more, so they expire if this fails."""
+        try:
+            remove([*self._places], expires=self._expires)
+        except ZraftError as error:
+            self._warn(str(error))
 
     def renew(self) -> str:
         """Renew the addresses, and restore removed ones; return why that has failed for `LINK_DOWN_S`, if it has.

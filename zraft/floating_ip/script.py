@@ -21,6 +21,10 @@ freeze. The keeper's SIGTERM sets that to the stop grace. At any end other than 
 SIGURG, which sets it to the short grace period. Without a stop grace, the program ignores SIGURG, as any process does.
 If the user's hook starts the program by itself, it gets no SIGURG, so after a fault only the keeper or the guard kills
 it in time.
+
+A daemon that waits for its follower hook does not change the bound either. The keeper sends SIGWINCH, at which this
+program removes the addresses and renews them no more. It stays only as the parent of the daemon, and is ended after
+that hook. Even if it missed the signal, the lease would cover that time (step 12 in `zraft.hooks.deciding.guarantee`).
 """
 
 import os
@@ -29,6 +33,7 @@ import sys
 import time
 from collections.abc import Sequence
 from functools import partial
+from math import inf
 from typing import NoReturn
 
 from zraft.errors import ConfigError, ZraftError
@@ -110,8 +115,7 @@ def _follow(addresses: Sequence[FloatingIp], service: Service | None, *, expires
 
 def _lead(addresses: Sequence[FloatingIp], service: Service | None) -> int:
     """Run as the leader hook: take the addresses, hold them until the end, and remove them."""
-    has_stop_grace = service is not None and service.has_stop_grace
-    signals = _signals(signal.SIGCHLD, signal.SIGURG) if has_stop_grace else _signals(signal.SIGCHLD)
+    signals = _signals(signal.SIGCHLD, *(() if service is None else service.keeper_signals))
     holder = Holder(addresses, _say, _warn, expires=True)
     if not holder.await_free(partial(_is_stopped, signals)):
         return 0
@@ -146,13 +150,16 @@ def _hold_for(service: Service, holder: Holder, signals: SignalQueue) -> int:
     if _is_stopped(signals, 0):  # The command may have started too late for that signal.
         service.end()
     while code is None or service.has_processes:
-        received = signals.take(max(0.0, min(renew_at - time.monotonic(), service.due_in_s)))
+        received = signals.take(max(0.0, min(renew_at - time.monotonic(), service.due_in_s, RENEW_EVERY_S)))
         if received is not None and received.number in _STOP:
             is_from_keeper = service.is_from_keeper(received.sender)
             # The terminal and the keeper signal the whole process group. Only the keeper's stop may be a planned one.
             service.end(has_signal=received.is_from_terminal or is_from_keeper, may_finish=is_from_keeper)
         elif received is not None and received.number == signal.SIGURG and service.is_from_keeper(received.sender):
             service.cut_short()
+        elif received is not None and received.number == signal.SIGWINCH and service.is_from_keeper(received.sender):
+            renew_at = inf
+            holder.give_up()
         if time.monotonic() >= renew_at:
             renew_at = time.monotonic() + RENEW_EVERY_S
             new_trouble = holder.renew()

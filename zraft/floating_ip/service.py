@@ -99,6 +99,12 @@ class Service:
             self._timeout_at = boot_ms() + timeout_ms
 
     @property
+    def keeper_signals(self) -> list[signal.Signals]:
+        """The signals other than the stop signal that the keeper may send; see `zraft.floating_ip.script`."""
+        is_expected = {signal.SIGURG: self.has_stop_grace, signal.SIGWINCH: self._setting.get("may_exit")}
+        return [number for number in is_expected if is_expected[number]]
+
+    @property
     def has_processes(self) -> bool:
         """Whether any process of the started command is left."""
         return not self._tree.is_gone

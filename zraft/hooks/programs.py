@@ -17,7 +17,7 @@ import msgspec
 from zraft.config import Config
 from zraft.config.endpoints import host_of
 from zraft.config.environment import TARGET_VARIABLES
-from zraft.config.job.definition import Command, Hook, Job, Mode, Script, mode_of
+from zraft.config.job.definition import Command, Hook, Job, Mode, Script
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.errors import ConfigError
 from zraft.floating_ip.command_line import STOP_SETTING, Call
@@ -196,7 +196,7 @@ class HookSettings(msgspec.Struct, frozen=True):
 
     def spares_daemon(self, event: str) -> bool:
         """Return whether the hook of this event runs before zraft signals what the leader hook has left."""
-        return self.blocks(event) and "leader" in self.programs and not self.programs["leader"].is_service
+        return self.blocks(event) and "leader" in self.programs and self.programs["leader"].mode is not Mode.SERVICE
 
     @property
     def has_script(self) -> bool:
@@ -302,7 +302,7 @@ def _program(config: Config, event: str, found: Hook) -> Program:
     except ValueError as error:
         option = f"hooks.{event}"
         raise ConfigError(f"{config.origins.get(option, option)}: {error} (in {config.path})") from error
-    mode = mode_of(found) if event == "leader" else None
+    mode = bundled.job_mode(Job.of(config.hooks)) if event == "leader" else None
     program = Program(
         argv=found.argv,
         timeout_ms=config.hooks.timeout_of(event),

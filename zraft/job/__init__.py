@@ -5,7 +5,7 @@ In this package, a *script* is anything that the section ``hooks`` can run: a ho
 =========  ===============================  ===================================================
 a job is   in                               by
 =========  ===============================  ===================================================
-defined    `zraft.config.job.definition`    `Job`; `mode_of` says whether it is a service
+defined    `zraft.config.job.definition`    `Job`; `bundled.job_mode` says whether it is a service
 changed    `zraft.config.job.edit`          `JobEdit.apply`
 compared   `zraft.job.compare`              `differing_keys`
 judged     `zraft.job.state.job_state`       `job_state`

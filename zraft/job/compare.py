@@ -18,10 +18,11 @@ from msgspec.structs import asdict
 
 from zraft.config import HookCheck, HookProgram, Hooks
 from zraft.config.effective import Report, Setting, with_present_defaults
-from zraft.config.job.definition import Command, Job, ShellLine, mode_of, settings_in
+from zraft.config.job.definition import Command, Job, ShellLine, settings_in
 from zraft.config.places import RUN_DIRECTORY
 from zraft.config.schema import PROGRAMS
 from zraft.config.up_options import DEFAULT_OF_UP
+from zraft.job.bundled import job_mode
 from zraft.raft.types import NodeId
 
 Values = dict[str, Any]
@@ -92,7 +93,7 @@ def reported_values(report: Report) -> Values:
         values[f"{event}.{_ENV_FILE_CONTENT}"] = UNKNOWN if file.is_unread_file else file.checksum or None
         names += [f"{event}.{name}" for name in settings_in(script)]
     if job.leader is not None:
-        values["leader.mode"] = mode_of(job.leader)
+        values["leader.mode"] = job_mode(job)
     return values | {name: UNKNOWN for name in names if f"hooks.{name}" not in report.settings}
 
 
@@ -175,7 +176,7 @@ def _group_text(aspect: str, group: Sequence[NodeId], report: Report) -> str:
     shown = {"release": report.release, "grace": f"{job.grace_ms / 1_000:g} s"}
     shown["stop_grace"] = "none" if job.stop_grace_ms is None else f"{job.stop_grace_ms / 1_000:g} s"
     if job.leader is not None:
-        shown["mode"] = mode_of(job.leader) or "none"
+        shown["mode"] = job_mode(job) or "none"
     names = " ".join(group)
     return f"{shown[aspect]} on {names}" if aspect in shown else names
 

@@ -1,6 +1,7 @@
 """The names of the hooks and of the health check in messages. No I/O."""
 
-from zraft.config.job.definition import Job, Mode, mode_of
+from zraft.config.job.definition import Job, Mode
+from zraft.job.bundled import job_mode
 
 
 def hook_name(event: str) -> str:
@@ -12,4 +13,4 @@ def name_in(job: Job, event: str) -> str:
     """Return `hook_name`, or ``job`` for a leader hook that is the service itself, and does not just start one."""
     if event != "leader" or job.leader is None:
         return hook_name(event)
-    return "job" if mode_of(job.leader) is Mode.SERVICE else hook_name(event)
+    return "job" if job_mode(job) is Mode.SERVICE else hook_name(event)

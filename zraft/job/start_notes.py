@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from zraft.config import Config
-from zraft.config.job.definition import Check, Hook, Job, Mode, mode_of, settings_in
+from zraft.config.job.definition import Check, Hook, Job, Mode, settings_in
 from zraft.config.job.edit import JobEdit
 from zraft.config.job.job_record import JobRecord
 from zraft.config.loading import load_file_alone
@@ -127,7 +127,7 @@ def scripts_behind_link(settings: Config) -> list[str]:
     cleanup_hooks = [each for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
     if job.leader is None or not bundled.is_own(job.leader) or not cleanup_hooks:
         return []
-    if mode_of(job.leader) not in (None, Mode.ONESHOT):
+    if bundled.job_mode(job) not in (None, Mode.ONESHOT):
         return []
     harm = "After a switch of that link, the new release's follower hook would have to stop the old service."
     for hook in (*cleanup_hooks, job.leader):

@@ -11,7 +11,7 @@ from shlex import quote
 from zraft.config import Config
 from zraft.config.endpoints import host_of, is_private
 from zraft.config.environment import PREFIX, TARGET_VARIABLES
-from zraft.config.job.definition import Check, Hook, Job, Mode, mode_of
+from zraft.config.job.definition import Check, Hook, Job, Mode
 from zraft.config.job.edit import FLAGS
 from zraft.hooks.checking.host_loss import host_loss
 from zraft.hooks.checking.host_loss_line import with_power_off
@@ -54,7 +54,7 @@ def one_machine_notes(settings: Config, *, is_supervised: bool = False) -> list[
         return []
     notes = []
     is_pair = bundled.is_own(job.leader) and bundled.is_own(job.follower)
-    if is_pair and mode_of(job.leader) is not Mode.SERVICE:
+    if is_pair and bundled.job_mode(job) is not Mode.SERVICE:
         notes.append(
             f"{len(settings.nodes)} nodes run on this machine, and each runs the follower hook when it starts. So each"
             " needs its own service, for example named after $ZRAFT_NODE."
@@ -69,10 +69,10 @@ def one_machine_notes(settings: Config, *, is_supervised: bool = False) -> list[
 
 def has_failover_note(settings: Config) -> bool:
     """Return whether `hook_notes` can say how long a failover takes."""
-    leader = Job.of(settings.hooks).leader
-    if leader is None or not bundled.is_own(leader):
+    job = Job.of(settings.hooks)
+    if not bundled.is_own(job.leader):
         return False
-    return mode_of(leader) is Mode.ONESHOT or hook_settings(settings, "", {}).cleaner is not None
+    return bundled.job_mode(job) is Mode.ONESHOT or hook_settings(settings, "", {}).cleaner is not None
 
 
 def _failover_note(settings: Config) -> str:

@@ -20,7 +20,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from zraft.config.effective import Report
-from zraft.config.job.definition import Arguments, Command, Mode, mode_of
+from zraft.config.job.definition import Arguments, Command, Mode
 from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.hooks.programs import FINDING, HookSettings, Program, RunContext, run_order
@@ -183,10 +183,10 @@ def _quoted(word: str) -> str:
 
 def _may_be_pair(report: Report) -> bool:
     """Return whether the settings have a leader hook of the user that may exit after its start, and a cleanup hook."""
-    leader = reported_job(report).leader
-    if leader is None or not bundled.is_own(leader):
+    job = reported_job(report)
+    if not bundled.is_own(job.leader):
         return False
-    return mode_of(leader) in (None, Mode.ONESHOT) and _cleanup_hook(report) is not None
+    return bundled.job_mode(job) in (None, Mode.ONESHOT) and _cleanup_hook(report) is not None
 
 
 def _cleanup_hook(report: Report) -> _Script | None:

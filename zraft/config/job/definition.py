@@ -214,14 +214,15 @@ class Job(msgspec.Struct, frozen=True):
         return all(each and each.floating_ips and not each.command for each in (self.leader, self.follower))
 
 
-def mode_of(leader: Hook, *, is_new_job: bool = False) -> Mode | None:
+def mode_of(leader: Hook, *, is_new_job: bool = False, has_follower: bool = False) -> Mode | None:
     """Return the mode of a leader hook; None if nothing says whether it is a service, or only starts one.
 
-    `is_new_job` says that ``-- CMD`` or ``--floating-ip`` gives the script right now.
+    `is_new_job` says that ``-- CMD`` gives the script right now, and `has_follower` that the user has a follower hook.
     """
     if leader.mode is not None:
         return Mode(leader.mode)
-    is_behind_ips = leader.floating_ips and leader.command  # The addresses must not stay without a service.
+    # The addresses must not stay without a service. Only a follower hook could stop one that the command has started.
+    is_behind_ips = leader.floating_ips and leader.command and not has_follower
     return Mode.SERVICE if is_new_job or is_behind_ips or leader.on_success == "restart" else None
 
 

@@ -152,6 +152,8 @@ class JobEdit(msgspec.Struct, frozen=True):
         if self.floating_ips is not None:
             job = _with_ips(job, self.floating_ips) if self.floating_ips else _without_ips(job)
         leader = self._leader(job, rules, directory)
+        if self.floating_ips and leader is not None and leader.command is None:
+            leader = replace(leader, mode=str(mode_of(leader, is_new_job=True)))
         job = replace(
             job,
             leader=leader,
@@ -174,8 +176,8 @@ class JobEdit(msgspec.Struct, frozen=True):
         mode = self.mode or self.implied_mode
         if rules is Rules.AFRESH and "leader" in self.new_scripts:
             new = _reset(_with_job_environment(new, old, job, None), _PROGRAM_SETTINGS)
-            mode = mode or mode_of(new)
-            if old is not None and mode != old.mode:
+            follower = _hook(job.follower, self.follower, rules, directory)
+            if old is not None and (mode or _mode(new, follower)) != _mode(old, job.follower):
                 new = _reset(new, _MODE_SETTINGS)
         signals = _given(stop_signal=self.stop_signal, sigterm=self.signal_to)
         # The configuration has the mode as plain text, and not as a `Mode`.
@@ -274,7 +276,6 @@ def _with_ips(job: Job, addresses: tuple[str, ...]) -> Job:
         return replace(hook, floating_ips=(hook.floating_ips or Call(()))._replace(addresses=addresses))
 
     leader = behind(job.leader or Hook())
-    leader = replace(leader, mode=str(mode_of(leader, is_new_job=True)))
     return replace(job, leader=leader, follower=behind(job.follower or Hook(timeout_ms=CLEANUP_MS)))
 
 
@@ -292,8 +293,14 @@ def _without_ips(job: Job) -> Job:
 
     leader = job.leader
     if leader is not None and job.has_service_behind_ips:
-        leader = replace(leader, mode=str(mode_of(leader)))
+        leader = replace(leader, mode=_mode(leader, job.follower))
     return replace(job, leader=alone(leader), follower=alone(job.follower))
+
+
+def _mode(leader: Hook, follower: Hook | None) -> str | None:
+    """Return the mode that a leader hook has beside this follower hook, as plain text."""
+    mode = mode_of(leader, has_follower=follower is not None and follower.command is not None)
+    return mode and str(mode)
 
 
 def _reset(hook: Hook, names: tuple[str, ...]) -> Hook:

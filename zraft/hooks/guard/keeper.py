@@ -121,6 +121,8 @@ class Keeper:
             self._start(order)
         elif self._run is not None and order["kind"] == "until":
             self._run.deadline_ms = order["deadline_ms"]
+        elif self._run is not None and order["kind"] == "park":
+            self._run.park()
         elif self._run is not None:
             assert order["kind"] == "end", f"unknown order: {order['kind']}"
             self._run.end(order["reason"], order["grace_ms"])

@@ -70,6 +70,9 @@ class ActiveRun:
        report, `finish` makes one from `_exit_status` and `_end_reason`.
     """
 
+    _has_command_succeeded = False
+    """Whether the command behind floating IPs has exited with 0. The hook, their holder, runs on."""
+
     def __init__(
         self, order: RunOrder, keeper: KeeperProcess, nice: int, reporter: Reporter, poll: select.poll
     ) -> None:
@@ -136,7 +139,8 @@ class ActiveRun:
     @property
     def has_launched(self) -> bool:
         """Whether the hook has exited with 0 by itself, and its other processes are not being ended."""
-        return self.has_exited and self._exit_status["exit_code"] == 0 and self._end_reason is None
+        has_succeeded = self.has_exited and self._exit_status["exit_code"] == 0
+        return (has_succeeded or self._has_command_succeeded) and self._end_reason is None
 
     def due_ms(self) -> float | None:
         """Return when to call `act` next, if nothing else happens before."""
@@ -184,6 +188,8 @@ class ActiveRun:
         self._parked_for = reason
         self._late_ms = late_ms
         self.set_deadline(until_ms)
+        if not self.is_keeper_gone:
+            self._writer.put({"kind": "park"})
 
     def end_parked(self, grace_ms: int) -> None:
         """End a parked run, for the reason for which it was parked."""
@@ -328,6 +334,8 @@ class ActiveRun:
                 family.follow(-report["pid"])
             elif kind == "exited":
                 self._exit_status = {name: report[name] for name in self._exit_status}
+            elif report.get("holder") == {"kind": "exited", "exit_code": 0}:
+                self._has_command_succeeded = True
             self._reporter.put(report)
 
     def _pass_on(self, line: dict[str, Any]) -> None:

@@ -401,11 +401,13 @@ KEEPER_ORDERS: Kinds = {
         "nice": _is_nice,
     },
     "until": {"deadline_ms": _is_integer_or_null},
+    "park": {},
     "end": {"reason": _is_text, "grace_ms": _is_integer},
 }
 """The fields of each order from the guard to a keeper.
 
 `run` is its only run, with the hook's nice value. `until` says when the lease ends, in case the guard is stopped.
+`park` says that the run now only waits for its cleanup.
 """
 KEEPER_WAIT_MS = 100
 """How long after the last known lease deadline a keeper ends the hook by itself.

@@ -150,6 +150,11 @@ class Run:
                 self._paused[descriptor] = boot_ms() + PAUSE_MS
                 self._poll.modify(descriptor, 0)
 
+    def park(self) -> None:
+        """Tell an address holder to give up its addresses. All processes stay until `end`."""
+        if self._is_holder and self._tree.exit is None:
+            family.send(self._tree.pid, signal.SIGWINCH)
+
     def end(self, reason: str, grace_ms: int) -> None:
         """End the hook: its stop signal now, SIGKILL after the grace period.
 

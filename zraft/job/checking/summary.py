@@ -3,7 +3,7 @@
 import os
 
 from zraft.config import Config
-from zraft.config.job.definition import Job, mode_of
+from zraft.config.job.definition import Job
 from zraft.config.job.job_record import JobRecord
 from zraft.job import bundled
 from zraft.job.hook_names import name_in
@@ -29,7 +29,7 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
         # Where the variables come from, each overriding the ones before it. Sources that are not used are left out.
         sources = ", then ".join(filter(None, (inherited_from, script.env_file, "env" if script.env else None)))
         variables = f"; variables: {sources}" if sources else ""
-        mode = f"; mode: {mode_of(script) or 'not given'}" if event == "leader" else ""
+        mode = f"; mode: {bundled.job_mode(job) or 'not given'}" if event == "leader" else ""
         if script.stop_signal != "TERM":
             mode += f"; stop signal: {script.stop_signal}"
         if script.sigterm == "main":
