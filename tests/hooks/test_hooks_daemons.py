@@ -3,17 +3,21 @@
 import os
 
 import pytest
+from msgspec.structs import replace
 
 from tests.hooks.holder_rig import HOLDER
 from tests.hooks.hooks_rig import await_gone, run_order
 from tests.hooks.scheduler_rig import BOTH, cleaned, established, scheduler
+from tests.replica.virtual_cluster import VirtualCluster
 from tests.support.awaiting import alive
 from zraft import config
 from zraft.config.job.definition import Mode
 from zraft.floating_ip.command_line import Call
 from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
 from zraft.hooks.running.address_order import for_addresses
+from zraft.hooks.running.guard_reports import Exited
 
 TIMEOUT_MS = 2_000
 LAUNCH = "sleep 600 >/dev/null 2>&1 & echo $!"
@@ -66,6 +70,26 @@ def test_processes_count_as_lost_unless_they_were_helpers(daemon_exit, is_lost):
     assert hooks.leader_hook.has_lost_processes is is_lost
     hooks.node_condition.check_changed(CheckResult(passed_after_loss=2))
     assert not hooks.leader_hook.has_lost_processes
+
+
+@pytest.mark.parametrize(
+    ("cleanups", "can_finish", "awaits_stop_hook"),
+    [
+        ({"follower": Program(("/down",), 60_000)}, False, False),
+        ({"follower": Program(("/down",), 60_000, on_failure=OnFailure.RETRY)}, True, False),
+        ({"stop": Program(("/down",), 60_000)}, True, True),
+    ],
+)
+def test_planned_stop_signals_no_daemon_before_a_hook_that_blocks(cleanups, can_finish, awaits_stop_hook):
+    cluster = VirtualCluster(1, office=True)
+    cluster.programs = {"leader": Program(("/start",)), **cleanups}
+    node = cluster.start().led()
+    cluster.until(lambda: node.guard.running == "leader")
+    hooks = node.scheduler
+    hooks.settings = replace(hooks.settings, stop_grace_ms=30_000)
+    node.replica.guard_reported(Exited(seq=hooks.runs.leader_run, exit_code=0, duration_ms=1, left=[7]))
+    assert (hooks.can_finish, bool(hooks.last_run(0).stop_grace_ms)) == (can_finish, can_finish)
+    assert node.replica.placement.finish_before_shutdown() is (can_finish and not awaits_stop_hook)
 
 
 def test_timeout_of_the_leader_hook_names_its_key():

@@ -51,13 +51,14 @@ def test_follower_hook_finds_the_daemon_alive_and_the_address_gone(bridge):
         return len(lines) >= count and lines
 
     eventually("the job is up", lambda: notes(1))
-    hosts["a"].zraft("leader", "transfer", "b")
-    expected = ["a up", "a has 0 addresses", "a saved", "b up"]
-    assert eventually("the job has moved", lambda: notes(4)) == expected
+    hosts["a"].zraft("member", "drain", "a")
+    first = eventually("the job has moved", lambda: notes(4))[-1][0]
+    expected = ["a up", "a has 0 addresses", "a saved", f"{first} up"]
+    assert notes(4) == expected
 
-    hosts["b"].zraft("job", "restart")
+    hosts[first].zraft("job", "restart")
     name = eventually("the job has restarted", lambda: notes(7))[-1][0]
-    expected += ["b has 0 addresses", "b saved", f"{name} up"]
+    expected += [f"{first} has 0 addresses", f"{first} saved", f"{name} up"]
     assert notes(7) == expected
 
     pid = int((hosts[name].directory / "pid").read_text())

@@ -70,6 +70,8 @@ class ActiveRun:
        report, `finish` makes one from `_exit_status` and `_end_reason`.
     """
 
+    _parked_for: str | None = None
+    """Why the run was parked. It is reported as ended for that reason, also if its cleanup ends the daemon."""
     _has_command_succeeded = False
     """Whether the command behind floating IPs has exited with 0. The hook, their holder, runs on."""
 
@@ -90,8 +92,6 @@ class ActiveRun:
         """Whether SIGKILL was sent, because a process has outlasted its grace period."""
         self.is_stuck = False
         """Whether a process has survived SIGKILL for a while."""
-        self._parked_for: str | None = None
-        """Why the run was parked. It is reported as ended for that reason, also if its cleanup ends the daemon."""
         self.keeper = keeper
         self._reporter = reporter
         self._poll = poll
