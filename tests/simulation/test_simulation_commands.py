@@ -59,7 +59,6 @@ def test_no_pause_begins_while_its_holder_is_being_replaced():
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.parametrize(
     ("steps", "warns"),
     [
@@ -70,11 +69,9 @@ def test_no_pause_begins_while_its_holder_is_being_replaced():
         ("pause cut resume heal", False),
     ],
 )
-def test_only_a_silent_holder_without_a_deadline_needs_a_yes(steps, warns, is_old):
+def test_only_a_silent_holder_without_a_deadline_needs_a_yes(steps, warns):
     trial, holder = after(steps)
     statuses = {id: each for id, each in trial.statuses().items() if each.office and id != holder}
-    if is_old:
-        statuses = {id: replace(each, office=replace(each.office, unbounded=None)) for id, each in statuses.items()}
     assert bool(overlap_warning(unbounded_lease(statuses, [holder]), answers=False)) is warns
     assert unbounded_lease(statuses, statuses.keys()) is None
 

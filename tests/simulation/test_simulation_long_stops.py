@@ -97,13 +97,15 @@ def test_fault_moves_a_finishing_job_in_the_usual_time(trial, cause, fault):
 
 @pytest.mark.long
 def test_drawn_commands_reach_long_stops_and_each_cut():
-    hits = Counter()
-    for seed in range(12):
+    """Each change of timing changes which seeds reach a rare cut, so the search goes on until all are reached."""
+    missing = {"finished", "cut_deadline", "cut_node_died", "cut_fault", "cut_replaced"}
+    for seed in range(60):
         drawn = LongStopTrial(draw(seed))
         drawn.run()
-        hits += drawn.context.hits
-    ends = ("finished", "cut_deadline", "cut_node_died", "cut_fault", "cut_replaced")
-    assert [end for end in ends if not hits[f"long_stop_{end}"]] == []
+        missing = {end for end in missing if not drawn.context.hits[f"long_stop_{end}"]}
+        if seed >= 11 and not missing:
+            break
+    assert not missing
 
 
 @pytest.mark.long
