@@ -166,9 +166,11 @@ class BlockingHost(Host):
         if node != self.node.raft.id and lease is not None and lease.term == term:
             self.reached |= {Situation.WORD} if self._doubt.has_failure else set()
             self._down_term = term
-        elif node == self.node.raft.id and not self.node.scheduler.life.is_holder:
+        elif node == self.node.raft.id:
             self.node.scheduler.assume_stopped(term)
-            self._word_term = term
+            held = self.node.raft.lease_state.held
+            has_had_job_since = self.node.scheduler.life.is_holder or (held is not None and held.lease.term > term)
+            self._word_term = self._word_term if has_had_job_since else term
 
     def launch(self) -> None:
         """Let the leader hook exit with 0, and leave a daemon."""

@@ -138,7 +138,7 @@ LONG = (
     DAEMON._replace(faults=2, purpose=(*_FAULTS, Situation.PARKED_BY_CRASH, Situation.EXCUSE, Situation.END_OF_BLOCK)),
     DAEMON._replace(ticks=2, faults=1, purpose=(*_PARKED, *_BLOCKS, *_FAULTS, Situation.EXCUSE)),
     DAEMON._replace(ticks=2, terms=3, has_operator=True, purpose=(*_BLOCKS, Situation.WORD)),
-    DAEMON._replace(ticks=2, power_off="block", purpose=(*_PARKED, *_POWER_OFFS)),
+    Bounds(Mode.ANY, ticks=2, faults=0, terms=2, power_off="block", purpose=(*_PARKED, *_POWER_OFFS)),
     Bounds(
         Mode.ANY, ticks=2, faults=0, terms=2, finishes=1, blocks=True, purpose=(*_PARKED, Situation.CUT_BY_DEADLINE)
     ),
