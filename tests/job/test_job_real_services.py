@@ -79,6 +79,9 @@ def test_pair_keeps_one_copy_up(cluster: Cluster, kind: Callable[[Cluster], Serv
 
         cluster.await_leader(3)
         eventually("all nodes are healthy", lambda: cluster.run("status", "--strict", code=None).returncode == 0)
+        eventually(
+            "no hook runs", lambda: not any(each.condition.runs_role_hook for each in cluster.statuses().values())
+        )
         transferred = after(cluster, service, "leader", "--transfer", standby_of(failed_over))
         assert transferred.node == standby_of(failed_over)
 
