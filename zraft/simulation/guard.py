@@ -344,7 +344,8 @@ class SimulatedGuard:
         exit_code = int(self._fails(order))
         cleanup = order.get("afterwards")
         if not exit_code and cleanup and cleanup.get("spares_daemon") and chance(self._random, DAEMON_SHARE):
-            return self._leave_daemon(order)
+            self._leave_daemon(order)
+            return None
         return self._ended(order, "exit", exit_code)
 
     def _leave_daemon(self, order: RunOrder) -> None:
