@@ -14,6 +14,7 @@ from zraft.client.observe.finish_watch import OBSTACLE_S, FinishWatch
 from zraft.client.observe.leader_periods import leader_periods
 from zraft.client.observe.ready_wait import awaited_run
 from zraft.gateway.ui.scene import script_state
+from zraft.hooks.running.guard_reports import Stuck
 from zraft.job.state.finishing import finishing_sentence
 from zraft.job.state.job_state import job_state
 from zraft.wire.requests import JobStopRequest
@@ -114,3 +115,11 @@ def test_stop_ends_the_leadership_only_with_the_run(is_called_off, of_term, of_r
 def test_removal_advises_a_drain_only_for_a_job_with_a_stop_grace(stop_grace_ms, noted):
     statuses = with_stop_grace(stop_grace_ms).statuses()
     assert [name for name, each in statuses.items() if "member drain" in removal_note(each)] == noted
+
+
+def test_shutdown_does_not_wait_for_a_job_that_has_survived_sigkill():
+    node = with_stop_grace()["n1"]
+    assert node.replica.placement.finish_before_shutdown()
+    node.replica.guard_reported(Stuck(seq=node.scheduler.runs.leader_run, pids=[7]))
+    node.turn()
+    assert not node.replica.placement.finish_before_shutdown()

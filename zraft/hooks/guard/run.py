@@ -282,9 +282,9 @@ class Run:
             if self._has_ended_leftovers:
                 result["ended_leftovers"] = True
             may_leave_daemon = self._is_leader_hook and not self._order.get("is_service", False)
-            if may_leave_daemon and (code := self._tree.daemon_exit) is not None:
-                self._pass_on([("guard", Line(f"(the hook's last process has ended: {describe_exit(code)})", 0))])
-                result["daemon_exit"] = code
+            if may_leave_daemon and (last := self._tree.daemon_exit) is not None:
+                self._pass_on([("guard", Line(f"(the hook's last process has ended: {describe_exit(last)})", 0))])
+                result["daemon_exit"] = last
             self._writer.put({"kind": "ended", "seq": self.seq, **result, "reason": reason, "late_ms": self._late_ms})
 
     def _has_escaped(self) -> bool:

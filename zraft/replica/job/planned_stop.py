@@ -65,7 +65,8 @@ class PlannedStop(msgspec.Struct):
     def observe(self, condition: Condition) -> None:
         """Note whether this node has a fault, because of which its job gets only the short grace period."""
         # A node `declines` to lead if its job has failed, its state has diverged, or it is about to stop.
-        self._has_fault = bool(condition.check_failure or condition.link_failure or condition.declines)
+        is_unfit = bool(condition.check_failure or condition.link_failure or condition.declines)
+        self._has_fault = is_unfit or condition.has_stuck_run  # A job that has survived SIGKILL may never finish.
 
     def advance(self) -> None:
         """Let the job finish if a stop is planned, or cut its stop short after a fault."""
