@@ -104,9 +104,11 @@ def test_rollback_of_a_release_with_a_broken_stop_needs_the_word_of_the_operator
     for name in ("start.sh", "stop.sh"):
         (cluster.place / "2" / name).write_text("a typo (\n")
     assert "exit code 2" in cluster.run("job", "restart", code=1).stderr
-    eventually("the failed stop blocks the job", lambda: job(cluster, "status", code=1)["cause"] == "takeover_blocked")
+    cause = "takeover_blocked" if nodes > 1 else "run_failed"  # A single node keeps the job, and tries again.
+    eventually("the failure is known", lambda: job(cluster, "status", code=1)["cause"] == cause)
     deploy(cluster, "3")
-    job(cluster, "start", "--assume-stopped", job(cluster, "status", code=1)["power_off"]["node"])
+    refusal = cluster.run("job", "restart", code=2 if nodes > 1 else 1).stderr
+    job(cluster, *refusal.rpartition("Run: zraft job ")[2].split())
     assert [each.partition("-")[2] for each in copies(cluster)] == ["3"]
     deploy(cluster, "4")
     cluster.run("job", "restart")

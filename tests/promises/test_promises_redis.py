@@ -462,7 +462,7 @@ def test_replica_that_lacks_only_pings_is_not_struck(site: Site):
     eventually("the replica has confirmed pings", lambda: offsets(site.a)[1] >= idle_from, SOON_S)
     signal_redis(site.b, signal.SIGSTOP)
     eventually("a ping is not confirmed", lambda: operator.gt(*offsets(site.a)), SOON_S)
-    site.c.zraft("job", "stop")
+    site.c.zraft("job", "stop", "--no-strict")
     signal_redis(site.b, signal.SIGCONT)
     assert len(record(site)) == 3
 

@@ -56,6 +56,8 @@ def restart_script(
     # If the leader has not answered, ask it again with a longer timeout.
     if (leader := statuses.get(name) or ask_statuses(config, [name], timeout_s=patience_s)[name]) is None:
         raise Unavailable(f"the leader {name} does not answer; nothing was restarted")
+    if (run := awaited_run(statuses, 0)).is_blocked:
+        raise InvalidRequest(f"nothing was restarted: {run.text}")
     answer = _ask_for_restart(config, leader, patience_s)
     standbys = {node: each for node, each in statuses.items() if node != name}
     if isinstance(answer, PairRestart):
