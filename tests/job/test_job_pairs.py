@@ -262,7 +262,7 @@ def test_change_without_a_supervisor_advises_a_stop_while_the_pair_runs(cluster)
 
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("setpriv"), reason="needs root and setpriv")
 def test_stop_fails_beside_a_process_that_the_node_cannot_kill(cluster):
-    cluster.up("--grace", "0.3", "--", "setpriv", "--reuid=65534", "sleep", "120", nodes=1)
+    cluster.up("--grace", "0.3", "--stop-grace", "0.3", "--", "setpriv", "--reuid=65534", "sleep", "120", nodes=1)
     without_supervisor(cluster, "setpriv", "--bounding-set=-kill", "--inh-caps=-kill")
     cluster.remember()
     pid = job(cluster, "status")["pid"]

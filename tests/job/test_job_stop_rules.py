@@ -62,6 +62,14 @@ def test_missing_cleanup_names_its_node_before_the_timeout(awaits):
         wait.take(stop(awaits), CLEANUP_PATIENCE_S)
 
 
+def test_process_that_cannot_be_killed_is_not_blamed_on_the_follower_hook():
+    wait = ProofWait(60, print, lambda: facts(has_unfinished_run=True), covers_lease=False)
+    failed = replace(stop(Awaits.REPAIR), node="n2")
+    wait.take(failed, 0)
+    with pytest.raises(ZraftError, match="but the job has not ended on n2"):
+        wait.take(failed, CLEANUP_PATIENCE_S)
+
+
 def facts(silent=(), **condition_of_n2):
     statuses = situations.stopped()
     changed = replace(statuses["n2"], condition=replace(statuses["n2"].condition, **condition_of_n2))

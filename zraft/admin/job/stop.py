@@ -16,7 +16,7 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
-from zraft.admin.job.remains import Remnant, remains, repair_text
+from zraft.admin.job.remains import Kind, Remnant, remains, repair_text
 from zraft.admin.job.standby_cleanups import clean_up_standbys
 from zraft.client.observe.finish_watch import FinishWatch, stop_grace_s
 from zraft.client.observe.ready_wait import POLL_S, Statuses, default_timeout_s
@@ -214,7 +214,9 @@ def _unproved(awaited: str) -> ZraftError:
 
 
 def _uncleaned(stop: StopView, facts: Facts) -> ZraftError:
-    """Return the error for a stop whose follower hook has failed, or has not been reported."""
+    """Return the error for a stop that has failed on a node, or whose follower hook has not been reported."""
+    if unended := [each.text for each in remains(facts) if (each.node, each.kind) == (stop.node, Kind.UNFINISHED_RUN)]:
+        return ZraftError(f"the stop is recorded, but {unended[0]}; then repeat this command")
     if stop.awaits == Awaits.REPAIR:
         why = repair_text(conditions_of(facts.nodes.known.values()).get(stop.node or ""))
     else:

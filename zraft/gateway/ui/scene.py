@@ -347,7 +347,7 @@ def _phase_text(job: JobState) -> str:  # noqa: PLR0911 - a return for each stat
         )
         return f"Last ran on {facts.last_node}, which is unreachable.{ends}"
     if facts.leader is not None and facts.lease.waits_for and not job.is_paused:
-        return " ".join(handover(facts).advice)
+        return " ".join(filter(None, handover(facts).advice))
     if job.phase is Phase.UNKNOWN:
         return "Unknown, because nodes are unreachable."
     if job.phase is Phase.NONE:

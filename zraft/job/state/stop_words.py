@@ -13,7 +13,7 @@ _AWAITED: dict[str | None, str] = {
     Awaits.LEASE: "the job to end on {node}, or its script lease to expire, in {left} at most",
     Awaits.NOTICE: "{node} to report that the job has ended: a pause has left it without a deadline there",
     Awaits.CLEANUP: "the hooks on {node} to finish",
-    Awaits.REPAIR: "the follower hook to succeed on {node}, where it failed",
+    Awaits.REPAIR: "{node} to stop the job, which has failed so far",
     Awaits.REPORT: "{node}, which is unreachable, to report that its follower hook succeeded",
 }
 
