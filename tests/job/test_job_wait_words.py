@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.hooks.scheduler_rig import established, following, scheduler
 from tests.job.history_events import DONE, START, event, script
 from tests.replica import job_situations as situations
 from tests.replica.virtual_service import Service, pair
@@ -12,6 +13,7 @@ from zraft.admin.job.history import job_runs
 from zraft.admin.job.kills import kill_notes
 from zraft.admin.job.remains import Kind, remains
 from zraft.admin.job.removal import awaited_holder_warning
+from zraft.admin.job.standby_cleanups import able_nodes
 from zraft.admin.observe.findings import Level, Verdict
 from zraft.admin.observe.verdict import judge
 from zraft.cli.job.history import _keys, _line
@@ -196,6 +198,37 @@ def test_drains_that_leave_no_standby_degrade_the_status():
     service.run(500)
     service.says(Level.DEGRADED, "No node could take over the job, since n2 and n3 are drained")
     assert said(service.statuses()).count("undrain") == 1
+
+
+def test_drained_tie_breaker_is_no_lost_standby():
+    service = Service(10, 0, 0)
+    service.served_by("n1")
+    service.drain("n2")
+    service.run(2_000)
+    service.says(Level.OK)
+
+
+def test_failed_stop_of_a_job_is_no_warning_of_a_later_block():
+    service = pair(on_failure=OnFailure.BLOCK)
+    service["n1"].guard.failing = ("follower",)
+    service.drain("n1")
+    service.run(2_000)
+    service.says(Level.FAILING, WAY_OUT)
+    assert WOULD_BLOCK not in service.statuses()["n1"].warnings
+
+
+def test_node_that_takes_the_job_forgets_the_request_for_a_cleanup():
+    hooks = scheduler()
+    (first,) = hooks.observe_now(following(1))
+    hooks.role_hooks.ask_for_cleanup()
+    hooks.ended(first["seq"])
+    hooks.observe_now(established(2))
+    assert hooks.role_hooks.asked == []
+
+
+def test_node_of_the_previous_release_is_not_asked_for_a_cleanup(waiting):
+    statuses = with_condition(waiting, "n2", runs_role_hook=None) | {"n3": None}
+    assert (able_nodes(statuses, None), able_nodes(statuses, "n1")) == ({"n1"}, set())
 
 
 def test_check_fails_on_a_failing_job_but_not_on_a_degraded_cluster():

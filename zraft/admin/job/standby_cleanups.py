@@ -19,7 +19,7 @@ def clean_up_standbys(config: Config, but: NodeId | None, until: float) -> bool:
     The results are in the nodes' statuses afterwards.
     """
     config, statuses = ask_all(config)
-    unasked = {name for name in statuses if name != but and _is_busy(statuses, name) is not None}
+    unasked = able_nodes(statuses, but)
     if not unasked:
         return False
     busy: Collection[NodeId] = unasked
@@ -33,6 +33,11 @@ def clean_up_standbys(config: Config, but: NodeId | None, until: float) -> bool:
         if not busy or monotonic() >= until:
             return True
         time.sleep(POLL_S)  # The end of the hooks is part of the status.
+
+
+def able_nodes(statuses: Statuses, but: NodeId | None) -> set[NodeId]:
+    """Return the nodes other than `but` that run a follower hook on request."""
+    return {name for name in statuses if name != but and _is_busy(statuses, name) is not None}
 
 
 def _is_busy(statuses: Statuses, node: NodeId) -> bool | None:
