@@ -129,3 +129,12 @@ def test_exit_code_of_a_cleanup_stands_although_it_leaves_a_process(guard):
     end = guard.until("ended", seq=3)
     assert (end["reason"], end["exit_code"], end["ended_leftovers"]) == ("exit", 0, True)
     guard.until("released", term=TERM)
+
+
+def test_stop_hook_that_blocks_holds_a_lease_that_had_no_cleanup_to_wait_for():
+    guard = Guard()
+    guard.order(1, "leader", office=lease(TERM), deadline_ms=1_000)
+    guard.order(3, "stop", **CLEANUP)
+    guard.finish(KILLED)
+    guard.finish(FAILURE)
+    assert (guard.released, those(guard, TellFailure)) == ([], [TellFailure(TERM, "exit code 1")])

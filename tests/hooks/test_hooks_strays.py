@@ -57,6 +57,16 @@ def test_children_get_the_signal_after_their_parent_and_sigkill_after_the_grace(
     assert host.told[-1] == f"SIGKILL was needed for what is left of the last job: process {PID + 1}"
 
 
+def test_signal_passes_through_a_shell_but_not_to_its_trap(host, monkeypatch):
+    monkeypatch.setattr(module.procfs, "executable_name", {PID: "bash"}.get)
+    host.start(PID, variables=OURS)
+    host.start(PID + 1, parent=PID)
+    host.strays.end(0)
+    host.start(PID + 2, parent=PID)
+    host.strays.end(10)
+    assert host.sent == [(PID, signal.SIGINT), (PID + 1, signal.SIGINT)]
+
+
 def test_process_with_a_reused_pid_is_never_signalled(host):
     host.start(PID, variables=OURS)
     host.strays.end(0)

@@ -183,3 +183,41 @@ def test_operator_ends_the_wait_for_a_lease_of_a_pause(hosts):
     assert hosts.starts == ["n1"]
     assert hosts.call(leader, AssumeStopped(0, "n1")).outcome == Outcome.DONE
     hosts.until_started(leader)
+
+
+def report(hosts, leader, term, **condition):
+    leader.replica.placement.heard_condition("n1", term, {"needs_clean_stop": True} | condition)
+    leader.turn()
+
+
+def test_holder_whose_process_hangs_in_the_kernel_is_waited_out_by_time(hosts):
+    leader = hosts.lose("n1")
+    for _ in range(int(hosts.lease_wait_ms) // 1_000 + 1):
+        report(hosts, leader, leader.term, cleanup="owed", has_stuck_run=True)
+        hosts.run(1_000)
+    assert hosts.starts == ["n1", leader.id]
+
+
+def test_failure_stands_while_the_hook_is_tried_again(hosts):
+    leader = hosts.lose("n1")
+    report(hosts, leader, leader.term, cleanup="failed", follower_failure="exit code 1")
+    report(hosts, leader, leader.term, cleanup="owed")
+    hosts.run(LONG_MS)
+    assert hosts.starts == ["n1"]
+
+
+def test_success_that_was_reported_in_the_term_of_the_lease_is_outdated(hosts):
+    term = hosts["n1"].term
+    leader = hosts.lose("n1")
+    report(hosts, leader, term, cleanup="done")
+    hosts.run(1_000)
+    assert hosts.starts == ["n1"]
+    report(hosts, leader, leader.term, cleanup="done")
+    hosts.until_started(leader)
+
+
+def test_word_about_an_earlier_lease_drops_no_cleanup(hosts):
+    term = hosts["n1"].term
+    blocked(hosts)
+    assert hosts["n1"].scheduler.assume_stopped(term - 1) is None
+    assert hosts["n1"].scheduler.cleanups.debts.owed

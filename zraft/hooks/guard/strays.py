@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 from zraft.hooks.guard.lock import HookLock
 from zraft.system import family, procfs
+from zraft.system.process_tree import SHELLS
 
 MARK = "_ZRAFT_LOCK"
 
@@ -52,17 +53,19 @@ class Strays:
         if now_ms >= self._kill_at and not self._was_killed:
             self._was_killed = True
             self._tell(f"SIGKILL was needed for what is left of the last job: {self._names()}")
-        for pid, process in self._left.items():
-            if self._was_killed:
-                family.send(pid, signal.SIGKILL)
-            elif pid not in self._signalled and self._is_main(process):
-                self._signalled.add(pid)
-                family.send(pid, self._stop_signal)
+        for pid in self._left if self._was_killed else self._due_for_stop_signal():
+            self._signalled.add(pid)
+            family.send(pid, signal.SIGKILL if self._was_killed else self._stop_signal)
         return False
 
-    def _is_main(self, process: procfs.Process) -> bool:
-        """Return whether a stray gets the stop signal now, since no parent would pass it on."""
-        return process.parent not in self._left
+    def _due_for_stop_signal(self) -> list[int]:
+        """Return the strays whose parent has exited, and the children of those that are shells, as at any stop."""
+        waiting = {pid: process.parent for pid, process in self._left.items() if pid not in self._signalled}
+        due = [pid for pid, parent in waiting.items() if parent not in self._left]
+        for pid in due:  # The list grows during the loop, since a shell may run another one.
+            if procfs.executable_name(pid) in SHELLS:
+                due += [child for child, parent in waiting.items() if parent == pid]
+        return due
 
     def _find(self) -> dict[int, procfs.Process]:
         """Return the processes that have the mark, or were found before, and their descendants."""
