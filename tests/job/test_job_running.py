@@ -75,7 +75,7 @@ def test_lines_of_a_procfile_run_as_under_honcho() -> None:
 
 def comparable(directory: str, arguments: list[str], variables: dict[str, str]) -> tuple:
     """Leave out zraft's documented additions, its settings, and what bash says about itself."""
-    own = (*VARIABLES, "_ZRAFT_PYTHON", "_ZRAFT_STOP", "PYTHONUNBUFFERED", "SHLVL", "_")
+    own = (*VARIABLES, "_ZRAFT_PYTHON", "_ZRAFT_STOP", "_ZRAFT_LOCK", "PYTHONUNBUFFERED", "SHLVL", "_")
     is_job = "ZRAFT_NODE" in variables
     kept = {name: text for name, text in variables.items() if name not in own and (is_job or "ZRAFT_" not in name)}
     return directory, arguments, kept | {"PATH": kept["PATH"].removesuffix(f":{SHIM_DIRECTORY}")}
