@@ -269,7 +269,6 @@ CHECKS = {
     "failed-start": Check(
         _pytest(
             "tests/hooks/test_hooks_failed_start.py",
-            "tests/hooks/test_hooks_exec.py",
             "tests/replica/job/test_replica_daemon_restart.py",
         ),
         _failed_test,
