@@ -164,6 +164,8 @@ class ProofWait:
         if stop.awaits is None:
             return self._judge_reports(stop, now)
         if self.finish.finishing:
+            if self.finish.obstacle:
+                raise ZraftError(f"the stop is recorded, but {self.finish.obstacle}; then repeat this command")
             if now >= self.until:
                 raise ZraftError(f"{self.finish.sentence}. The stop goes on; repeat this command to wait longer")
             return None

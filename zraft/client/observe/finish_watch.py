@@ -19,7 +19,7 @@ from zraft.wire.script_lease import Finishing, RunState, StopCause, StopResult
 
 PROGRESS_EVERY_S = 10.0
 OBSTACLE_S = 5.0
-"""How long a command waits for a leader, a fit node or the retry of a failed stop, once the job is not finishing."""
+"""How long a command waits for a leader, a fit node or the end of a stop that has failed."""
 GOES_ON = "The stop goes on. Run: zraft job status"
 """Ends the error of a command that gives up while the job is finishing."""
 
@@ -69,7 +69,7 @@ class FinishWatch:
             self._has_noted_end = True
             self._note(end)
         obstacle = _obstacle(job) if self.has_begun and not self.finishing else ""
-        obstacle = obstacle or _failed_stop(job)
+        obstacle = obstacle or _failed_stop(job) or _survivor(job)
         self._blocked_since = min(self._blocked_since, now) if obstacle else inf
         self.obstacle = obstacle if now >= self._blocked_since + OBSTACLE_S else ""
 
@@ -103,6 +103,15 @@ def _bad_end(before: Status, job: JobState) -> str:
     if result == StopResult.CUT_SHORT or (is_running and has_less_time):
         return f"a fault cut the stop short on {node}, so the job may not have finished its work"
     return ""
+
+
+def _survivor(job: JobState) -> str:
+    """Return that the finishing job has survived SIGKILL; empty if it has not."""
+    run = job.facts.finishing_run
+    own = None if run is None else job.facts.conditions.get(run.node)
+    if run is None or own is None or not own.has_stuck_run:
+        return ""
+    return f"the job has not ended on {run.node}, even by SIGKILL: end the processes that zraft status names"
 
 
 def _failed_stop(job: JobState) -> str:
