@@ -103,6 +103,41 @@ def test_encrypted_cluster_of_joined_hosts_is_upgraded() -> None:
         assert (hosts.place / "terms").read_text().split()[1:] and not (hosts.place / "overlap").exists()
 
 
+def test_pair_with_a_slow_stop_never_overlaps_during_the_upgrade() -> None:
+    """The service moves from the old release to the new one, and back, while its stop takes a second."""
+    with temporary_cluster("zj") as hosts:
+        old, port, held = old_code(hosts.place), free_ports_in_a_row(3), hosts.place / "held"
+        start = f'mkdir {held} || touch {hosts.place}/overlap; touch "{held}/$ZRAFT_NODE"'
+        stop = f'[ ! -e "{held}/$ZRAFT_NODE" ] || {{ sleep 1; rm -r {held}; }}'
+        pair = ("--leader-script", start, "--leader-mode", "oneshot", "--follower-script", stop)
+
+        def on(host: str, code: dict[str, str], *words: str) -> str:
+            hosts.environment |= code | {"ZRAFT_DIR": host}
+            said = hosts.run(*words).stdout
+            if "down" not in words:
+                hosts.remember()
+            return said
+
+        def placed(host: str) -> tuple[str, ...]:
+            return (*pair, "--id", host, "--listen", f"tcp://127.0.34.{ord(host)}:{port}")
+
+        def move_to(host: str) -> None:
+            eventually("the verdict is OK", lambda: hosts.run("status", "--strict", code=None).returncode == 0)
+            on("a", NEW, "leader", "--transfer", host)
+            eventually(f"the service runs on {host}", (held / host).exists)
+
+        said = on("a", old, "init", "--json", *placed("a"))
+        for host in "bc":
+            on(host, old, "join", json.loads(said[said.index("{") :])["token"], *placed(host))
+        for host in "abc":
+            on(host, old, "cluster", "down")
+            on(host, NEW, "cluster", "up", "--detach", "--wait")
+            await_three_voters(hosts.place / host / "cluster.yaml")
+            move_to(host)
+            move_to("c" if host == "b" else "b")
+        assert not (hosts.place / "overlap").exists()
+
+
 def test_cluster_of_replicas_is_upgraded(name, monkeypatch) -> None:  # noqa: F811
     """Each comes back at a new address, as a container does. That raises no alarm."""
     write_secret(name.place / "secret", [new_pair()])
