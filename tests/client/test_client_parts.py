@@ -30,7 +30,7 @@ from zraft.client.transport.keepalive import LeaseKeeper
 from zraft.client.transport.session import ClientSession
 from zraft.client.watching.watcher import Watcher
 from zraft.config import Config
-from zraft.config.effective import Setting
+from zraft.config.effective import Report, Setting
 from zraft.errors import AccessDenied, InvalidRequest, Unavailable, ZraftError
 from zraft.machines.keys.commands import Create
 from zraft.machines.kv.commands import Found, KeyValue, Range
@@ -210,7 +210,7 @@ def test_candidate_that_does_not_lead_cannot_proclaim(connect) -> None:
 def test_variable_that_replaces_only_a_default_is_no_drift(monkeypatch: pytest.MonkeyPatch, watched: Config) -> None:
     runs = Mock(Setting, beats_file=True)
     default = Mock(Setting, is_from_file=False, beats_file=False)
-    monkeypatch.setattr(drift, "local_reports", lambda *_: {"n1": Mock(file=watched.path)})
+    monkeypatch.setattr(drift, "local_reports", lambda *_: {"n1": Report(watched.path, {})})
     monkeypatch.setattr(drift, "differences", lambda *_: [("log.level", runs, default)])
     assert drift.file_warnings(watched, LEADS) == {"n1": []}
 

@@ -69,7 +69,7 @@ def other_values(place: Path) -> dict:
         "hooks.yield_after_ms": 3000,
         "hooks.backoff_max_ms": 3000,
         "hooks.stop_grace_ms": 60_000,
-        "hooks.on_power_off_failure": "block",
+        "hooks.on_power_off_failure": "wait",
         "log.level": "WARNING",
         "supervisor.control": f"ipc://{place}/other.sock",
         "security.key": pair.secret,
@@ -116,7 +116,7 @@ def test_each_option_is_in_effect_after_a_restart_or_named(clusters: Cluster) ->
     edit(clusters, oneshot | of_a_pair)
     said = clusters.run("cluster", "restart").stdout
     assert all(f"changed {key}" in said for key in of_a_pair)
-    assert running(clusters)["hooks.on_power_off_failure"]["value"] == "block"
+    assert running(clusters)["hooks.on_power_off_failure"]["value"] == "wait"
     clusters.control_line("down")
 
 

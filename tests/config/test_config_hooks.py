@@ -61,7 +61,7 @@ def test_leader_program_has_timeout_only_if_oneshot_or_set(load, leader, expecte
 def test_other_programs_have_default_timeout(load):
     hooks = load("hooks: {follower: f.sh, stop: {run: s.sh, timeout_ms: 900}, candidate: c.sh, timeout_ms: 700}").hooks
     assert [hooks.timeout_of(event) for event in ("follower", "stop", "candidate")] == [700, 900, 700]
-    assert hooks.stopping_ms == 5_000 + 700 + 900, "a script's grace, and each that cleans up"
+    assert hooks.stopping_ms == 30_000 + 5_000 + 700 + 900, "the stop grace, a script's grace, and each that cleans up"
 
 
 def test_map_in_variable_replaces_whole_program(load, tmp_path, monkeypatch):

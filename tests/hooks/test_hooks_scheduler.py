@@ -191,7 +191,7 @@ def test_script_gets_exact_environment() -> None:
         "ZRAFT_GRACE_MS": "5000",
         "ZRAFT_CONFIG": "/etc/zraft.yaml",
     }
-    assert set(order["env"]) - set(PASSED) - {"COLOR", "PYTHONUNBUFFERED"} == set(VARIABLES)
+    assert set(order["env"]) - set(PASSED) - {"COLOR", "PYTHONUNBUFFERED", "_ZRAFT_STOP"} == set(VARIABLES)
 
 
 def test_deposed_leader_gets_old_and_new_leader() -> None:

@@ -471,9 +471,11 @@ def _with_assumed_stops(runs: Sequence[JobRun], events: Iterable[Decoded]) -> li
     found = list(runs)
     for event, body in events:
         if isinstance(body, JobEvent) and body.what == JobChange.ASSUMED_STOPPED:
-            node, last_term = body.node, event.term - 1
+            node = body.node
+            last_term = event.term - 1
         elif isinstance(body, HookEvent) and body.reason == ASSUMED:
-            node, last_term = event.node, body.term
+            node = event.node
+            last_term = body.term
         else:
             continue
         if earlier := [at for at, run in enumerate(runs) if run.node == node and run.term <= last_term]:
