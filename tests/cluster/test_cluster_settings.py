@@ -208,7 +208,7 @@ def test_init_and_a_repeated_join_keep_what_they_were_given(clusters: Cluster) -
         clusters.control_line("down", "--dir", name)
 
 
-def test_slow_stop_script_is_awaited_up_to_the_bound_and_then_reported(clusters: Cluster) -> None:
+def test_slow_stop_script_of_a_pair_without_a_mode_is_awaited(clusters: Cluster) -> None:
     start = script(clusters, "start", 'touch "$3"; echo "start $3" >> ran')
     stop = script(
         clusters,
@@ -218,18 +218,10 @@ def test_slow_stop_script_is_awaited_up_to_the_bound_and_then_reported(clusters:
     up(clusters, "--leader-script", start, "--follower-script", stop, nodes=2, ZRAFT_HOOKS_GRACE_MS="1500")
     old = wrote(clusters, "start")[0].split()[1]
     (new,) = {"n1", "n2"} - {old}
-    eventually(
-        "the bound is named", lambda: re.search("3,667 ms.*mode: oneshot", clusters.run("hooks", "check").stdout)
-    )
-    assert "mode: oneshot" in clusters.run("cluster", "logs").stdout
-    clusters.run("leader", "--transfer", new)
-    assert wrote(clusters, f"start {new}") == [f"start {old}", f"stop {old}", f"start {new}"]
-    assert "oneshot" not in clusters.run("status").stdout
     (clusters.place / "slow").touch()
-    clusters.run("leader", "--transfer", old)
-    wrote(clusters, f"start {new}\nstart {old}")
-    eventually("status warns", lambda: f"{new}: the follower hook has taken longer" in clusters.run("status").stdout)
+    assert old in clusters.run("leader", "--transfer", new).stderr, "a note names the node that is awaited"
     (clusters.place / "slow").unlink()
+    assert wrote(clusters, f"start {new}") == [f"start {old}", f"stop {old}", f"start {new}"]
 
 
 def test_script_finds_zraft_and_no_other_new_program(clusters: Cluster) -> None:

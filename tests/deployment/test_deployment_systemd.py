@@ -220,11 +220,8 @@ def test_journal_gets_levels_and_no_time_and_the_scripts_after_a_crash(rig, plac
         subprocess.run([*words, "--id", "n9"], cwd=place, env=variables, stderr=stream, check=False)
     lines = journal.read_text().splitlines()
     assert all(re.match(r"<6>INFO    [ng]|<4>WARNING n1|<3>(ERROR   [ng]|zraft: )", line) for line in lines), lines
-    assert [line[:3] for line in lines if "cleans for node_died" in line or "exit code 3" in line] == [
-        "<3>",
-        "<6>",
-        "<3>",
-    ]
+    levels = [line[:3] for line in lines if "cleans for node_died" in line or "exit code 3" in line]
+    assert levels[:3] == ["<3>", "<6>", "<3>"], "the guard's retries follow"
     assert lines[-1].startswith("<3>zraft: ") and re.match(r"\d{4}-", next(place.rglob("n1.log")).read_text())
 
 
