@@ -64,7 +64,7 @@ def test_check_describes_programs_and_handover_time(shell: Shell) -> None:
         f"Leader hook:    {shell.script} 'two words'",
         "                oneshot, timeout 9 s, retried after a failure",
         f"Follower hook:  {shell.script}",
-        "                timeout 3 s, retried after a failure",
+        "                timeout 3 s, retried after a failure, which blocks a failover",
         f"Health check:   {shell.script} -q",
         "                every 2 s, timeout 1 s",
         "                unfit after 3 failures in a row, fit after 4 successes",

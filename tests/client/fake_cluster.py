@@ -123,7 +123,7 @@ class FakeCluster:
         result = self.machines.apply(Entry(1, self.machines.index + 1, kind, self.machines.time_ms, data))
         return Reply(0, result.outcome, result.value, None, result.message)
 
-    def answer(self, name: str, request: Any, data: bytes | None) -> Reply | None:
+    def answer(self, name: str, request: Any, data: bytes | None) -> Reply | None:  # noqa: PLR0911 - a return for each case
         """Process a request to a node; the caller holds the lock."""
         batch = None if data is None else msgspec.msgpack.decode(data, type=requests.Batch)
         self.seen.append(Seen(name, request, batch))

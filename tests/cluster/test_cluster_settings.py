@@ -219,7 +219,8 @@ def test_slow_stop_script_of_a_pair_without_a_mode_is_awaited(clusters: Cluster)
     old = wrote(clusters, "start")[0].split()[1]
     (new,) = {"n1", "n2"} - {old}
     (clusters.place / "slow").touch()
-    assert old in clusters.run("leader", "--transfer", new).stderr, "a note names the node that is awaited"
+    clusters.run("leader", "--transfer", new)
+    eventually("the status names the wait", lambda: f"follower hook on {old}" in clusters.run("status").stdout)
     (clusters.place / "slow").unlink()
     assert wrote(clusters, f"start {new}") == [f"start {old}", f"stop {old}", f"start {new}"]
 

@@ -74,6 +74,8 @@ PASSED_THROUGH = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ", "TMPDIR")
 FINDING = ("ZRAFT_DISCOVERY_DNS", "ZRAFT_DISCOVERY_PORT", "ZRAFT_SECURITY_SECRET_FILE")
 """The DNS discovery variables, passed on if the first is set, so that a hook's zraft commands find the cluster."""
 
+_OPT_OUTS = (OnFailure.RETRY, OnFailure.IGNORE)
+
 
 class Program(msgspec.Struct, frozen=True):
     """One configured hook."""
@@ -170,7 +172,7 @@ class HookSettings(msgspec.Struct, frozen=True):
     must_power_off: bool = False
     """Whether the job stays down while the `power_off` hook fails."""
     rebooted_term: Term = 0
-    """The leases of this node up to this term ran before the kernel's last boot."""
+    """The leases of this node up to this term ran before the kernel's last boot; 0 if it has had the job since."""
 
     @property
     def has_power_off(self) -> bool:
@@ -184,10 +186,14 @@ class HookSettings(msgspec.Struct, frozen=True):
         """
         if event not in CLEANERS or event not in self.programs:
             return False
-        follower = self.programs.get("follower")
-        has_opted_out = follower is not None and follower.on_failure in (OnFailure.RETRY, OnFailure.IGNORE)
         is_users = self.has_script and self.programs[event].own_command is not None
-        return self.has_power_off or (is_users and not has_opted_out)
+        return self.has_power_off or (is_users and not self.has_opted_out)
+
+    @property
+    def has_opted_out(self) -> bool:
+        """Whether the follower hook's `on_failure` keeps it from blocking."""
+        follower = self.programs.get("follower")
+        return follower is not None and follower.on_failure in _OPT_OUTS and not self.has_power_off
 
     @property
     def needs_clean_stop(self) -> bool:

@@ -78,9 +78,13 @@ def new_scheduler(
         # If no link has been switched, the new cleanup hook is in the run's release, and must stay there from now on.
         debts.append(replace(debt, cleanup=next_debt.cleanup) if has_new_cleanup and not releases_left else debt)
     rebooted = rebooted_term(config.data_directory(node_id), term, is_needed=settings.needs_clean_stop)
+    rebooted = rebooted if past.term <= rebooted else 0
     scheduler = HookScheduler(
         replace(settings, interrupted=past.interrupted, debts=tuple(debts), rebooted_term=rebooted)
     )
+    if settings.has_opted_out and past.debts and not past.interrupted:
+        # A cleanup has failed, and the hook no longer blocks. Its guard would have released the lease.
+        scheduler.node_condition.assumed_term = past.term
     if warning:
         scheduler.cleanups.lost_service = f"{warning}; stop it yourself. This warning ends when the node restarts"
         logger.warning("{}", scheduler.cleanups.lost_service)

@@ -80,6 +80,7 @@ Why the lease is safe:
     * A success of the power-off hook, in a run that began for that lease, if the holder has been silent since that
       run's start. **This assumes** that the hook tells the truth. No node resumes a lease after a restart.
     * The operator's word, ``zraft job start --assume-stopped``. It names the lease, so it counts for no later one.
+      A holder that has opted out of the rule since its cleanup failed reports the same.
 11. Without such evidence, the time of step 3 counts from the last moment at which the holder said that the job may be
     up. Its node says so in each report, and its guard by *signs of life*. After a report of a failure, no time ends the
     wait. That is a cleanup that has failed, or a process that the guard may not kill.

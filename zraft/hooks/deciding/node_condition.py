@@ -64,7 +64,7 @@ class ConditionTracker:
     _failed_term: Term = 0
     """The term in which this node has given the job up by its own fault; 0 if it has not."""
     assumed_term: Term = 0
-    """The newest term whose job the operator has declared stopped on this node."""
+    """The newest term whose job the operator has declared stopped on this node, or has opted out of waiting for."""
     _served_term: Term = 0
     """The newest term in which the job has served here, and then failed."""
 

@@ -26,6 +26,7 @@ class Cleanups:
 
     def __init__(self, settings: HookSettings, life: Lifecycle) -> None:
         self._settings = settings
+        self._are_of_earlier_boot = settings.needs_clean_stop and settings.rebooted_term > 0
         self._life = life
         self.debts = Debts(new_debt(settings), settings.debts, ignores_failures=not settings.retries("follower"))
         self.has_hook = "follower" in cleaners_of(settings)
@@ -67,6 +68,9 @@ class Cleanups:
         if event.event == "leader" and has_leader_hook_succeeded and self._lasts_after_exit:
             self.debts.script_exited()
         end = ScriptExit.of_event(event)
+        self._are_of_earlier_boot &= event.event != "leader"
         if event.event in CLEANERS and end is not None and not end.has_code_0:
             event = replace(event, to_repair=self.to_repair)
+            if self._are_of_earlier_boot:  # The host counts as powered off, so one try is enough.
+                del self.debts.owed[-1:]
         return self.debts.for_record(event)

@@ -28,6 +28,7 @@ from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.output import dropped_text
 from zraft.hooks.guard.reports import PRINTED, RELEASED, UNBOUNDED
 from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.raft.types import Term
 from zraft.text import without_colours
 from zraft.wire.decoding import convert
 from zraft.wire.event_types import HookEvent, HookState
@@ -127,6 +128,8 @@ class PreviousRuns(NamedTuple):
     """How many records could not be decoded."""
     may_have_strays: bool = False
     """No keeper has reported the end of the last leader hook, so processes of it may be left."""
+    term: Term = 0
+    """The term of the last leader hook."""
 
 
 class _Run(NamedTuple):
@@ -163,6 +166,7 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
     elif unbounded is not None and not has_cleanup and _is_idle(directory):
         released = unbounded
         unbounded = None
+    last = _last_of_leader_hook(runs)
     return PreviousRuns(
         interrupted=_is_interrupted(runs),
         alone=[event for event in by_guard if event is not _UNREADABLE],
@@ -172,7 +176,8 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
         late=tuple(report for report in late if report.is_readable),
         recorded=tuple(run.event for run in by_node if run.event is not _UNREADABLE),
         unreadable=sum(run.event is _UNREADABLE for run in runs),
-        may_have_strays=_is_unended(runs),
+        may_have_strays=last is not None and _is_unended(last),
+        term=0 if last is None else last.term,
     )
 
 
@@ -275,13 +280,15 @@ def _is_interrupted(runs: list[_Run]) -> bool:
     return last_leader_run > last_cleanup
 
 
-def _is_unended(runs: list[_Run]) -> bool:
-    """Return whether the last event of the leader hook is its start, or the death of its guard."""
+def _last_of_leader_hook(runs: list[_Run]) -> HookEvent | None:
+    """Return the last event of the leader hook's last run."""
     boot_order = _boot_order(runs)
     of_job = [run for run in runs if run.event.event == "leader" and run.event.state not in _NEVER_RAN]
-    if not of_job:
-        return False
-    last = max(reversed(of_job), key=lambda run: (boot_order[run.boot_id], run.event.seq)).event
+    return max(reversed(of_job), key=lambda run: (boot_order[run.boot_id], run.event.seq)).event if of_job else None
+
+
+def _is_unended(last: HookEvent) -> bool:
+    """Return whether no keeper has reported the end of the run whose last event this is."""
     return not last.is_over or last.reason == ExitReason.GUARD_DIED or last is _UNREADABLE
 
 
