@@ -34,4 +34,4 @@ def test_start_tells_of_a_job_that_fails() -> None:
         assert "--wait needs --detach" in cluster.run(*words, code=2).stderr
         assert "bad line 7" in cluster.run(*words, "--detach", code=1).stderr
         eventually("the verdict is not OK", lambda: cluster.run("status", "--strict", code=None).returncode == 1)
-        cluster.run("status", "--check")
+        cluster.run("status", "--check", code=1)

@@ -13,7 +13,7 @@ from tests.support.measuring import LIMIT_S
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_bridge]
 STUBBORN = "--grace 6 --stop-grace 6 -- sh ../job.sh"
-HOOKS = "--grace 8 --leader-script 'touch up; hostname >> ../runs' --follower-script 'sleep 0.5; rm -f up'"
+HOOKS = "--grace 3 --follower-timeout 4 --leader-script 'touch up; hostname >> ../runs' --follower-script 'sleep 0.5; rm -f up'"
 FLOATING = f"--floating-ip 10.0.0.100/24 {STUBBORN}"
 
 

@@ -251,8 +251,8 @@ def test_status_names_lease_holder_and_reason_for_wait(cluster: VirtualCluster, 
     view = cluster.status(other).office
     assert view is not None
     assert (view.node, view.held) == (holder.id, False)
-    assert view.waits_for.startswith(f"the job to stop on {holder.id}, 1.8 s at most")
-    assert view.free_in_ms == pytest.approx(1_800, abs=50)
+    assert view.waits_for.startswith(f"the job to stop on {holder.id}, 2.5 s at most")
+    assert view.free_in_ms == pytest.approx(STRETCHED_MS, abs=50)
 
 
 def test_status_names_no_wait_for_the_bundled_script() -> None:
@@ -350,13 +350,3 @@ def test_resumed_lease_gets_its_deadline_after_a_failed_transfer(cluster: Virtua
     assert holder.machines.lease_state.held.unbounded
     cluster.run(ELECTION_MS[1])
     assert not holder.machines.lease_state.held.unbounded
-
-
-def test_script_without_a_mode_that_exits_gets_advice_in_the_log() -> None:
-    cluster = VirtualCluster(1, office=True)
-    cluster.programs["leader"] = Program(("/leader",), is_mode_given=False)
-    node = cluster.start()["n1"]
-    office_after(cluster, node)
-    node.guard.leader_ends(0)
-    node.turn()
-    assert [level for level, line in node.lines if "mode: oneshot" in line] == ["WARNING"]

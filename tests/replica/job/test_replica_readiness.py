@@ -129,7 +129,7 @@ def test_late_news_of_an_earlier_crash_counts():
 def test_removed_script_leaves_no_crash_loop():
     service = Service(1, 1, 1)
     crash(service, 3)
-    del service.programs["leader"]
+    service.programs = {event: each for event, each in service.programs.items() if event != "leader"}
     for id in service.ids:
         restart(service, id)
         service.run(2_000)
@@ -178,11 +178,11 @@ def test_second_of_a_run_begins_when_its_address_is_there():
     assert service.status(node).script.readiness == "ready"
 
 
-def test_fault_of_a_drained_standby_is_ok():
+def test_drain_of_the_only_standby_replaces_its_fault():
     service = pair(checks={"n2": FAILS})
     service.says(Level.DEGRADED)
     service.drain("n2")
-    service.says(Level.OK)
+    service.says(Level.DEGRADED, "since n2 is drained")
 
 
 def test_script_that_fails_and_leaves_a_process_has_failed():
@@ -199,7 +199,7 @@ def test_check_that_passes_afterwards_excuses_a_lost_daemon():
     for now, level in enumerate((Level.DEGRADED, Level.OK)):  # The first check begins before the loss.
         check.observe(node.scheduler.node_condition.check_context, now)
         seq = check.tick(now)["seq"]
-        report(node, "ended", exit_code=0, reason="exit")
+        report(node, "ended", exit_code=0, reason="exit", daemon_exit=1)
         check.observe(node.scheduler.node_condition.check_context, now)
         check.reported(guard_report(ended(seq, "exit")))
         node.set_check(**check.result._asdict())

@@ -258,7 +258,7 @@ def test_drain_lasts_across_snapshots_and_restarts():
         service.boot(id)
     service.run(15_000)
     assert service.named() == {"", "n2"}
-    service.says(Level.OK, "n1 is drained")
+    service.says(Level.DEGRADED, "n1 is drained")
     service.drain("n1", False)
     service.served_by("n1")
 
