@@ -226,9 +226,9 @@ def no_free_connection(site: Site, primary: Machine, replica: Machine) -> None:
 
 def drain(site: Site, host: Machine, other: Machine) -> None:
     site.c.zraft("member", "drain", host.name)
+    site.c.zraft("member", "undrain", host.name)
     site.settle()
     assert site.primary is other
-    site.c.zraft("member", "undrain", host.name)
 
 
 def transfer(site: Site, _primary: Machine, replica: Machine) -> None:
