@@ -31,7 +31,9 @@ from zraft.wire.generations import Generation, Presence, Side
 from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.requests import (
     CALLS_MAX,
+    AssumeStopped,
     BackupRequest,
+    CleanUp,
     CloseSession,
     Commands,
     CountersRequest,
@@ -175,6 +177,8 @@ def client_messages(cluster_id: int) -> list[list[bytes]]:
         HooksRestart(1, 2),
         JobStopRequest(1, True, "a migration"),
         JobStopQuery(1),
+        AssumeStopped(1, "n9", 2),
+        CleanUp(1),
         DrainRequest(1, "n1", True),
         CountersRequest(1),
         VerifyRequest(1, 900, 1_000),

@@ -163,6 +163,7 @@ def test_word_about_another_lease_counts_for_nothing(hosts):
     term = hosts["n1"].term
     leader = blocked(hosts)
     hosts.call(leader, AssumeStopped(0, "n1", term + 1))
+    hosts.call(hosts["n1"], AssumeStopped(0, "n1", term + 9))
     hosts.run(2_000)
     assert hosts.starts == ["n1"]
 
