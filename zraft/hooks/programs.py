@@ -386,27 +386,9 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         "retries": settings.retries(event),
         "is_service": event == "leader" and program.is_service,
     }
-    if settings.blocks("follower" if event == "leader" else event):
-        order["needs_clean_stop"] = True
-    if settings.blocks(event):
-        order["exit_code_stands"] = True
-    if settings.spares_daemon(event):
-        order["spares_daemon"] = True
-    if event == "power_off":  # Its exit is its result. A process that it has left, such as an SSH master, is ended.
-        order["is_service"] = True
-        order["daemon_within_ms"] = 0
-    if program.signal_to is SignalTo.GROUP:
-        order["signals_group"] = True
-    if program.signal_to is SignalTo.MAIN:
-        order["signals_main"] = True
-    if program.stop_signal != signal.SIGTERM:
-        order["stop_signal"] = program.stop_signal
-    if event == "leader" and program.mode is Mode.SERVICE:
-        order["daemon_within_ms"] = settings.restart_policy.daemon_within_ms
-    elif event == "leader":
-        order["ends_at_failure"] = program.on_failure is not OnFailure.IGNORE
-    else:
-        order["names_programs"] = True
+    _add_cleanup_rules(order, settings, event)
+    _add_signals(order, program)
+    _add_exit_rules(order, settings, event)
     if program.addresses is None:
         return order
     # The hook is the address holder. Tell it whether the addresses stay after the command has exited, or has failed.
@@ -421,6 +403,40 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         may_fail=may_fail,
         stop_grace_ms=settings.stop_grace_ms,
     )
+
+
+def _add_cleanup_rules(order: RunOrder, settings: HookSettings, event: str) -> None:
+    """Say whether the job counts as down only after a successful cleanup, and whether its daemon lives until then."""
+    if settings.blocks("follower" if event == "leader" else event):
+        order["needs_clean_stop"] = True
+    if settings.blocks(event):
+        order["exit_code_stands"] = True
+    if settings.spares_daemon(event):
+        order["spares_daemon"] = True
+
+
+def _add_signals(order: RunOrder, program: Program) -> None:
+    """Say which signal stops the hook, and which of its processes get it first."""
+    if program.signal_to is SignalTo.GROUP:
+        order["signals_group"] = True
+    if program.signal_to is SignalTo.MAIN:
+        order["signals_main"] = True
+    if program.stop_signal != signal.SIGTERM:
+        order["stop_signal"] = program.stop_signal
+
+
+def _add_exit_rules(order: RunOrder, settings: HookSettings, event: str) -> None:
+    """Say what becomes of the processes that the hook leaves at its exit."""
+    program = settings.programs[event]
+    if event == "power_off":  # Its exit is its result. A process that it has left, such as an SSH master, is ended.
+        order["is_service"] = True
+        order["daemon_within_ms"] = 0
+    if event == "leader" and program.mode is Mode.SERVICE:
+        order["daemon_within_ms"] = settings.restart_policy.daemon_within_ms
+    elif event == "leader":
+        order["ends_at_failure"] = program.on_failure is not OnFailure.IGNORE
+    else:
+        order["names_programs"] = True
 
 
 def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) -> dict[str, str]:
