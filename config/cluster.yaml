@@ -15,12 +15,13 @@ nodes:
 
 # These samples only print the node's role. To move a service of your own, put two executable scripts next to the
 # Procfile (chmod 755), and replace `leader` and `follower` below with:
-#   leader: {run: ../start.sh, cwd: ..}   # Starts the service on the new leader, then exits.
-#   follower: {run: ../stop.sh, cwd: ..}  # Stops it. Must also succeed if the service is not running.
+#   leader: {run: ../start.sh, cwd: .., inherit_env: true}   # Starts the service on the new leader, then exits.
+#   follower: {run: ../stop.sh, cwd: .., inherit_env: true}  # Stops it. Must also succeed if the service is not running.
 # Each node runs stop.sh when it starts, so stop only that node's copy: put $ZRAFT_NODE in the name of the pid file.
+# With inherit_env, a hook gets the variables of your shell, and under honcho those of .env.
 hooks:
-  leader: ../scripts/leader.sh
-  follower: ../scripts/follower.sh
+  leader: {run: ../scripts/leader.sh, inherit_env: true}
+  follower: {run: ../scripts/follower.sh, inherit_env: true}
 
 heartbeat:
   interval_ms: 100

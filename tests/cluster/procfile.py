@@ -7,7 +7,10 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+import yaml
+
 from tests.cluster.cluster_rig import Cluster
+from tests.support.example import shipped_text
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
 
@@ -35,7 +38,7 @@ def _example(place: Path) -> None:
                 "nodes": [{"id": name, **{end: f"ipc://{name}.{end}" for end in ENDS}} for name in names],
                 "storage": {"directory": "../.data"},
                 "log": {"directory": "../.data/log"},
-                "hooks": {"leader": "../scripts/leader.sh", "follower": "../scripts/follower.sh"},
+                "hooks": yaml.safe_load(shipped_text())["hooks"],
             }
         )
     )

@@ -3,7 +3,9 @@
 import json
 import re
 import signal
+import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 import yaml
@@ -44,6 +46,7 @@ def test_client_in_the_procfile_of_the_manual_survives_the_first_start(clusters:
 def test_hooks_of_the_readme_follow_the_leader_under_honcho(clusters: Cluster):
     def edit(place):
         example.write_hooks(place)
+        _give_variable(place, "start.sh", "stop.sh")
         hooks = yaml.safe_load(example.hooks_section())
         clusters.file.write_text(json.dumps(json.loads(clusters.file.read_text()) | hooks))
 
@@ -55,7 +58,31 @@ def test_hooks_of_the_readme_follow_the_leader_under_honcho(clusters: Cluster):
     eventually("the leader hook has run", only_the_leader_has_its_file)
     clusters.control_line("stop", "leader")
     eventually("the file has moved", only_the_leader_has_its_file)
+    assert _seen(clusters) == {"leader blue", "follower blue"}
     clusters.end(signal.SIGINT)
+
+
+def test_edited_samples_get_the_variables_of_honcho(clusters: Cluster):
+    def edit(place):
+        subprocess.run(["chmod", "-R", "go-w", place / "scripts"], check=True)
+        _give_variable(place, "scripts/leader.sh", "scripts/follower.sh")
+
+    start_honcho(clusters, edit)
+    eventually("both hooks have the variable", lambda: _seen(clusters) == {"leader blue", "follower blue"})
+    clusters.end(signal.SIGINT)
+
+
+def _give_variable(place: Path, *hooks: str) -> None:
+    """Put a variable into ``.env``, and let the hooks write down its value."""
+    (place / ".env").write_text("COLOUR=blue\n")
+    (place / "seen").touch()
+    for hook in hooks:
+        with (place / hook).open("a") as file:
+            file.write(f'echo "$ZRAFT_EVENT $COLOUR" >> {place}/seen\n')
+
+
+def _seen(clusters: Cluster) -> set[str]:
+    return {*(clusters.place / "seen").read_text().splitlines()}
 
 
 def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):

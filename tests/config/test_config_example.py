@@ -16,8 +16,8 @@ CONTENT = yaml.safe_load(TEXT)
 ELSEWHERE = {
     "storage.directory": "../.data",
     "log.directory": "../.data/log",
-    "hooks.leader": "../scripts/leader.sh",
-    "hooks.follower": "../scripts/follower.sh",
+    "hooks.leader": {"run": "../scripts/leader.sh", "inherit_env": True},
+    "hooks.follower": {"run": "../scripts/follower.sh", "inherit_env": True},
     "supervisor.control": "ipc://../.data/run/supervisor.sock",
 }
 """Options whose values here differ from the default; the comments state the defaults."""
@@ -81,4 +81,4 @@ def test_data_of_example_is_ignored_by_git():
     assert "/.data/" in (top / ".gitignore").read_text().splitlines()
     for path in (loaded.storage.directory, loaded.log.directory, loaded.supervisor.control.removeprefix("ipc://")):
         assert Path(path).is_relative_to(top / ".data")
-    assert Path(loaded.hooks.leader).parent == top / "scripts"
+    assert Path(loaded.hooks.leader.run[0]).parent == top / "scripts"

@@ -354,11 +354,11 @@ def test_unexpanded_path_is_noted_with_its_source(here):
     up("./a")
     edit(env={"PATH": "$PATH:/opt/tools", "PLAIN": "x"})
     (of_env,) = check_hooks(load(FILE))[1]
-    assert "$PATH in PATH stays as it is, since variables in env are not expanded" in of_env
+    assert "in env are not expanded, so this stays text: $PATH in PATH;" in of_env
     (here / "job.env").write_text("TOOLS=${PATH}\n")
     edit(env_file=f"{here}/job.env")
     of_file, still_of_env = check_hooks(load(FILE))[1]
-    assert f"$PATH in TOOLS stays as it is, since variables in {here}/job.env are not" in of_file
+    assert f"in {here}/job.env are not expanded, so this stays text: ${{PATH}} in TOOLS;" in of_file
     assert still_of_env == of_env
 
 

@@ -85,7 +85,7 @@ def test_lost_variables_are_named_and_their_values_are_not_saved(up, place):
 def test_env_file_goes_on_top_and_is_not_expanded(up, place):
     (place / "shop/vars").write_text("PATH=/opt/bin:${PATH}\n")
     path, notes = up("/bin/true", env_file="vars")
-    assert path == "/opt/bin:${PATH}" and "$PATH in PATH stays as it is" in notes
+    assert path == "/opt/bin:${PATH}" and "stays text: ${PATH} in PATH;" in notes
 
 
 def test_job_that_0_15_has_saved_inherits_the_path(up):

@@ -9,7 +9,7 @@ from tests.support.sandbox import ROOT
 
 EXAMPLE = ROOT / "config" / "cluster.yaml"
 README = ROOT / "README.md"
-_SAMPLES = "hooks:\n  leader: ../scripts/leader.sh\n  follower: ../scripts/follower.sh\n"
+_SAMPLES = "hooks:\n  leader: {run: ../scripts/leader.sh, inherit_env: true}\n  follower: {run: ../scripts/follower.sh, inherit_env: true}\n"
 
 
 def write_hooks(place: Path) -> None:

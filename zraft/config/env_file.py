@@ -5,6 +5,7 @@ nothing is expanded, ``;`` starts a comment line, and a backslash in double quot
 """
 
 import re
+from collections.abc import Container, Mapping
 
 from zraft.errors import ConfigError
 
@@ -20,6 +21,8 @@ _STATEMENT = re.compile(
     \n""",
     re.VERBOSE,
 )
+_REFERENCE = re.compile(r"\$(?:\{(?P<braced>[A-Za-z_][\w.]*)[}:?+-]|(?P<bare>[A-Za-z_]\w*))")
+"""What a shell would expand: ``${NAME}``, ``${NAME:-default}`` or ``$NAME``."""
 _ADVICE = "not KEY=VALUE; correct the line, or start it with #"
 _COMMENT_ADVICE = 'a comment or a value? Programs differ; write KEY="" # comment, or put the value in quotes'
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\n": "", '"': '"', "\\": "\\", "$": "$", "`": "`"}
@@ -41,6 +44,24 @@ def variables(text: str, file: str) -> dict[str, str]:
     if mistakes:
         raise ConfigError(*mistakes)
     return values
+
+
+def unexpanded_warning(values: Mapping[str, str], source: str, known: Container[str]) -> str:
+    """Return a warning that names the references to variables in the `values` of `source`; empty if there are none.
+
+    Without braces, only the `known` variables count, because passwords and their hashes often contain a dollar sign.
+    """
+    places = [
+        f"${{{found['braced']}}} in {name}" if found["braced"] else f"{found[0]} in {name}"
+        for name, value in values.items()
+        for found in _REFERENCE.finditer(value)
+        if found["braced"] or found["bare"] in known
+    ]
+    if not places:
+        return ""
+    return (
+        f"variables in {source} are not expanded, so this stays text: {', '.join(dict.fromkeys(places))}; write it out"
+    )
 
 
 def _value(statement: re.Match[str]) -> str:

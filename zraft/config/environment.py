@@ -101,7 +101,7 @@ HOOK_VARIABLES = (
 TARGET_VARIABLES = ("ZRAFT_TARGET", "ZRAFT_TARGET_HOST")
 """The further variables of the `power_off` hook."""
 _UNMISTAKABLE = (
-    "ELECTION_TIMEOUT_",
+    "ELECTION_TIMEOUT",
     "ELECTION_FAILBACK_",
     "HEARTBEAT_REPEAT_",
     "REFRESH_RATE_",

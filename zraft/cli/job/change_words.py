@@ -19,6 +19,7 @@ from zraft.config.job.definition import Job
 from zraft.config.job.edit import FLAGS
 from zraft.job import bundled
 from zraft.job.checking.start_check import check_hooks, with_bundled
+from zraft.job.checking.summary import FILE_ARGUMENTS, is_hook_file
 from zraft.job.compare import Values, reported_job
 from zraft.job.hook_names import name_in
 from zraft.job.saved_job import Difference, shown
@@ -69,7 +70,7 @@ def kept(change: Change) -> Values:
 
 
 def notes(change: Change) -> Iterator[str]:
-    """Yield which variables and directories the job and its hooks get, where that may surprise."""
+    """Yield which variables, arguments and directories the job and its hooks get, where that may surprise."""
     new = change.new
     advice = f"put them into {file}" if (file := new.get("leader.env_file")) else "use --script-env-file FILE"
     if change.edit.job_line:
@@ -80,6 +81,9 @@ def notes(change: Change) -> Iterator[str]:
         yield f"the leader hook does not inherit your environment; to give it variables, {advice}"
     elif "path" in new and change.edit.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
         yield "the saved PATH stays; if it leads into the old directory, give -- CMD again together with --cwd"
+    scripts = Job.of(change.after.hooks).scripts
+    if any(is_hook_file(scripts[event]) for event in change.edit.new_scripts):
+        yield FILE_ARGUMENTS
     if "leader.cwd" in new and new.get("follower.cwd") not in (None, new["leader.cwd"]):
         yield (
             f"the leader hook runs in {new['leader.cwd']}, and the follower hook in {new['follower.cwd']};"

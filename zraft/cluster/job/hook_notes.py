@@ -121,6 +121,14 @@ def missing_variables(settings: Config, variables: Mapping[str, str], file: Path
         yield f"the {scripts} not get {', '.join(names)} of {file}, which is for the nodes; {fix}"
 
 
+def unused_file(settings: Config, variables: Mapping[str, str], file: Path) -> Iterator[str]:
+    """Yield a note if nothing reads the `variables` of ``--env-file``. With scripts, `missing_variables` tells."""
+    has_own_code = _own_scripts(settings) or settings.machines
+    is_read = any(name.startswith(PREFIX) or name in base_environment(variables) for name in variables)
+    if not (has_own_code or is_read):
+        yield f"zraft uses no variable of {file}, since the names of its settings start with {PREFIX}"
+
+
 def unread_variables(settings: Config, flags: Mapping[str, str], shell: Mapping[str, str]) -> list[str]:
     """Return one note if hooks that were given as flags use variables that they do not get, or ignore a ``.env`` file.
 

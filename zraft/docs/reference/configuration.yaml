@@ -204,7 +204,7 @@ hooks:
   #   retry      Run it again on this node, after a pause that doubles from 1 s to backoff_max_ms.
   #   ignore     Do nothing.
   # Exit code 75 always asks for another run. 126 and 127 always step down.
-  leader: ../scripts/leader.sh
+  leader: {run: ../scripts/leader.sh, inherit_env: true}
   # Runs when a node starts, and after each run of the leader hook on that node. It must exit with 0 once the
   # service is down, also if that was not running.
   # on_failure:
@@ -215,7 +215,7 @@ hooks:
   #   ignore     Do nothing.
   # Default: null
   # Also: ZRAFT_SCRIPT_FOLLOWER_PATH.
-  follower: ../scripts/follower.sh
+  follower: {run: ../scripts/follower.sh, inherit_env: true}
   # Runs when a node is stopped, instead of the follower hook.
   stop: null
   # Runs when a node becomes a candidate; it may lose the election.

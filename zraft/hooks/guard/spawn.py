@@ -12,6 +12,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, NamedTuple, NoReturn
 
 from zraft.hooks.guard.protocol import HOLDER_CHANNEL
@@ -135,6 +136,7 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
     try:
         os.setsid()
         os.setpriority(os.PRIO_PROCESS, 0, order["nice"])  # The keeper itself may have a higher priority.
+        _open_to_any_user(pipes["stdout"], pipes["stderr"])
         if order["user"] is not None:
             what = f"cannot become user {order['user']['uid']}"
             become_user(**order["user"])
@@ -167,6 +169,18 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
     finally:
         # Reached only if exec failed. This copy of the keeper must not continue.
         os._exit(code)
+
+
+def _open_to_any_user(*pipes: int) -> None:
+    """Let the hook open its output by a name such as ``/dev/stderr``, also after a change of user.
+
+    Linux checks the mode of the pipe for that. Other users gain nothing, because the only way to the pipe is
+    ``/proc/PID/fd``, which is closed to them. A new owner would need CAP_CHOWN, and would not cover a later change of
+    user, as behind floating IPs.
+    """
+    for pipe in pipes:
+        with suppress(OSError):  # On macOS and the BSDs, a pipe has no mode, and needs none.
+            os.fchmod(pipe, 0o666)
 
 
 def _snapshot_for(env: dict[str, str], start_pipe: int) -> str:

@@ -17,6 +17,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.config import Config
+from zraft.config.env_file import unexpanded_warning
 from zraft.config.job.definition import Check, Hook, Job
 from zraft.config.job.edit import FLAGS, JOB
 from zraft.config.project_paths import LOST
@@ -28,7 +29,6 @@ from zraft.job.script_env import ScriptEnvironment
 
 _CALLS_ZRAFT = re.compile(rb"^[^#\n]*\bzraft}?\"? +[a-z](?!.*--config)", re.MULTILINE)
 """A line that runs a zraft command without ``--config``, which then needs ``$ZRAFT_CONFIG``."""
-_PATH_VARIABLE = re.compile(r"\$(PATH\b|\{PATH\})")
 _NO_INTERPRETER = "has no interpreter in its first line; begin it with: #!/bin/sh"
 _SEARCHED_BYTES = 1 << 14
 _FIRST_LINE_BYTES = 256
@@ -144,7 +144,9 @@ def _check_environment(
     try:
         found = ScriptEnvironment.of(program, config)
         account = found.account
-        warnings += [f"{option}: {warning}" for warning in _unexpanded_path_warnings(program, found)]
+        for warning in _unexpanded_warnings(program, found):
+            if not any(each.endswith(warning) for each in warnings):  # Scripts often share their variables.
+                warnings.append(f"{option}: {warning}")
     except ValueError as error:
         errors.append(f"{option}: {error}{where}")
     if cwd is not None and not os.path.isdir(cwd):
@@ -174,18 +176,15 @@ def _check_environment(
     return script._replace(trusted=(0, os.geteuid(), account.uid))
 
 
-def _unexpanded_path_warnings(program: Hook | Check, found: ScriptEnvironment) -> list[str]:
-    """Return a warning for `env` and one for `env_file`, if values that come from there contain ``$PATH``."""
-    names_by_source: dict[str, list[str]] = {}
-    for name, text in found.env.items():
-        source = "env" if name in program.env else program.env_file
-        if source and _PATH_VARIABLE.search(text):
-            names_by_source.setdefault(source, []).append(name)
-    return [
-        f"$PATH in {', '.join(names)} stays as it is, since variables in {source} are not expanded;"
-        " write the directories out"
-        for source, names in names_by_source.items()
-    ]
+def _unexpanded_warnings(program: Hook | Check, found: ScriptEnvironment) -> list[str]:
+    """Return a warning for `env_file` and one for `env`, if values that come from there refer to variables."""
+    known = {"PATH", *os.environ, *found.env}
+    of_file = {name: value for name, value in found.env.items() if name not in program.env}
+    warnings = (
+        program.env_file and unexpanded_warning(of_file, program.env_file, known),
+        unexpanded_warning(program.env, "env", known),
+    )
+    return [each for each in warnings if each]
 
 
 def _calls_zraft(script: _Script) -> bool:

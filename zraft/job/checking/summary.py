@@ -3,13 +3,15 @@
 import os
 
 from zraft.config import Config
-from zraft.config.job.definition import Job
+from zraft.config.job.definition import Hook, Job, Script
 from zraft.config.job.job_record import JobRecord
 from zraft.job import bundled
 from zraft.job.hook_names import name_in
 from zraft.job.script_env import ScriptEnvironment
 from zraft.job.state.command_words import command_text, program_text
 from zraft.text import one_line
+
+FILE_ARGUMENTS = "a hook file gets four arguments: event, role, node and term"
 
 
 def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
@@ -34,5 +36,11 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
             mode += f"; stop signal: {script.stop_signal}"
         if script.sigterm == "main":
             mode += "; only the main process is signalled"
-        return [one_line(f"{name_in(job, event).capitalize()}: {what}; in {directory}{variables}{mode}")]
+        arguments = f"; {FILE_ARGUMENTS}" if any(map(is_hook_file, job.scripts.values())) else ""
+        return [one_line(f"{name_in(job, event).capitalize()}: {what}; in {directory}{variables}{mode}{arguments}")]
     return []
+
+
+def is_hook_file(script: Script) -> bool:
+    """Return whether a script is a hook of the user that is no line for the shell, and so sees zraft's arguments."""
+    return isinstance(script, Hook) and script.line is None and bundled.is_own(script)
