@@ -37,7 +37,7 @@ def test_removed_node_ends_paused_leader_script(cluster: Cluster, ledger: Ledger
         elif how == "hangs":
             cluster.control("pause", first.node)
             cluster.led(after=led)
-        cluster.run("member", "remove", first.node, "--config", cluster.file, *["--yes"] * (how == "hangs"))
+        cluster.run("member", "remove", first.node, "--config", cluster.file, *["--yes"] * (how != "leads"))
         if how == "hangs":
             cluster.control("resume", first.node)
         ledger.until("its follower script has run", lambda _: ledger.last(first.node) == "follower", SOON_S)
