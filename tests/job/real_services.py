@@ -5,7 +5,7 @@ import re
 import socket
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from typing import Protocol
@@ -130,14 +130,14 @@ def copies(service: Service) -> list[str]:
 
 
 @contextmanager
-def observing(service: Service) -> Iterator[list[list[str]]]:
-    """Yield a list that gets the result of `copies` whenever that changes during the block."""
-    seen = [copies(service)]
+def observing(look: Callable[[], list[str]], every_s: float = LOOK_EVERY_S) -> Iterator[list[list[str]]]:
+    """Yield a list that gets the nodes with a copy, which `look` returns, whenever they change during the block."""
+    seen = [look()]
     done = threading.Event()
 
     def observe() -> None:
-        while not done.wait(LOOK_EVERY_S):
-            now = copies(service)
+        while not done.wait(every_s):
+            now = look()
             if now != seen[-1]:
                 seen.append(now)
 

@@ -6,16 +6,14 @@ import shutil
 import socket
 import subprocess
 import sys
-import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.job.real_services import BLOCKS, LOOK_EVERY_S, NODES, shell
+from tests.job.real_services import BLOCKS, LOOK_EVERY_S, NODES, observing, shell
 from tests.support.awaiting import eventually
 from tests.support.executables import write_script
 
@@ -70,29 +68,10 @@ def copies(place: Path) -> frozenset[str]:
     return frozenset(processes(place).values()) & frozenset(processes(place).values())
 
 
-@contextmanager
-def observing(place: Path) -> Iterator[set[frozenset[str]]]:
-    """Yield a set that gets each result of `copies` during the block."""
-    seen: set[frozenset[str]] = set()
-    done = threading.Event()
-
-    def observe() -> None:
-        while not done.wait(5 * LOOK_EVERY_S):
-            seen.add(copies(place))
-
-    with ThreadPoolExecutor(1) as pool:
-        observer = pool.submit(observe)
-        try:
-            yield seen
-        finally:
-            done.set()
-        observer.result()
-
-
 def transfer_and_stop(cluster: Cluster, command: str, working: Callable[[str], AbstractContextManager[None]]) -> None:
     """Set the job, move it, and stop it. `working` gives a node's copy work, and afterwards checks the result."""
     cluster.up(nodes=3)
-    with observing(cluster.place) as seen:
+    with observing(lambda: sorted(copies(cluster.place)), 5 * LOOK_EVERY_S) as seen:
         shell(cluster, command)
         first = cluster.leader()
         second = next(node for node in NODES if node != first)

@@ -70,7 +70,7 @@ def standby_of(copy: Copy) -> str:
 def test_pair_keeps_one_copy_up(cluster: Cluster, kind: Callable[[Cluster], Service]) -> None:
     service = kind(cluster)
     cluster.up(nodes=3)
-    with observing(service) as seen:
+    with observing(lambda: copies(service)) as seen:
         shell(cluster, commands_for(service.leader_hook))
         started = settled(cluster, service)
 
@@ -138,7 +138,7 @@ def test_redis_hook_waits_for_a_stop_in_progress(cluster: Cluster) -> None:
 def test_nginx_hook_stops_a_server_with_a_broken_configuration(cluster: Cluster) -> None:
     """``nginx -s stop`` fails then (nginx/nginx#1033). This also shows that the observer can see two copies."""
     nginx = Nginx(cluster)
-    with observing(nginx) as seen:
+    with observing(lambda: copies(nginx)) as seen:
         for node in ("n1", "n2"):
             shell(cluster, "sh start-nginx.sh", ZRAFT_NODE=node)
         eventually("the observer sees both copies", lambda: ["n1", "n2"] in seen)
