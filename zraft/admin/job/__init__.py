@@ -1,6 +1,7 @@
 """What commands ask and tell the nodes about the job. `zraft.job` describes the job as a whole.
 
 * `stop`, `start` and `restart` do the work of the ``zraft job`` commands with these names.
+* `polling` is the loop in which they wait for the nodes' statuses to change.
 * `assumed_stop` gives the nodes the operator's word that the job is down on one of them.
 * `standby_cleanups` has the other nodes run their follower hook after a stop.
 * `handover` follows the old job after a transfer, and `kills` finds the runs that needed SIGKILL.

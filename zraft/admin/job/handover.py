@@ -1,10 +1,9 @@
 """Follows the stop of the job on the former leader, after a transfer of leadership."""
 
-import time
 from math import inf
 
-from zraft.client.observe.ready_wait import POLL_S, Statuses
-from zraft.client.transport.status import ask_all
+from zraft.admin.job.polling import poll
+from zraft.client.observe.ready_wait import Statuses
 from zraft.config import Config
 from zraft.job.state.job_state import job_state
 from zraft.job.state.job_words import explain, handover
@@ -17,11 +16,11 @@ CLEANUP_S = 1.0
 def await_old_job(config: Config, timeout_s: float | None) -> Statuses:
     """Wait until the processes of the job that was given up are gone; return the last statuses."""
     began = monotonic()
-    while True:
-        _, statuses = ask_all(config)
-        if monotonic() - began >= min(timeout_s or inf, patience_s(statuses)):
-            return statuses
-        time.sleep(POLL_S)  # The end of the job is part of the status.
+
+    def take(_: Config, statuses: Statuses) -> Statuses | None:
+        return statuses if monotonic() - began >= min(timeout_s or inf, patience_s(statuses)) else None
+
+    return poll(config, take)
 
 
 def patience_s(statuses: Statuses) -> float:

@@ -17,6 +17,7 @@ from functools import partial
 from math import inf
 
 from zraft.admin.job.pair_restart import PairWait
+from zraft.admin.job.polling import poll
 from zraft.admin.job.reread import reread_on
 from zraft.admin.job.start import default_watch_s
 from zraft.admin.observe import drift
@@ -64,7 +65,8 @@ def restart_script(
         for line in reread_on(config, standbys):  # The job may move, so they need the new variables at once.
             note(line)
         timeout_s = timeout_s or default_timeout_s(config, statuses) + answer.limit_ms / 1_000
-        restarted = _await_pair(config, PairWait(name, answer, began, timeout_s, watch_s=watch_s, note=note))
+        wait = PairWait(name, answer, began, timeout_s, watch_s=watch_s, note=note)
+        restarted = poll(config, lambda _, latest: wait.take(latest, monotonic()))
         _note_other_jobs(config, statuses, note)
     else:
         timeout_s = timeout_s or default_timeout_s(config, statuses)
@@ -124,15 +126,6 @@ def _await_run(
         is_watching = watch_s is not None and monotonic() < started_at + watch_s < inf
         if not is_watching and (not lack or monotonic() >= until):
             return status, lack
-        time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
-
-
-def _await_pair(config: Config, wait: PairWait) -> Status:
-    """Poll the nodes until the restart of a service that hooks start and stop is over; return its node's status."""
-    while True:
-        _, statuses = ask_all(config)
-        if (status := wait.take(statuses, monotonic())) is not None:
-            return status
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
 
 

@@ -1,9 +1,7 @@
 """Has the standbys run their follower hook after a stop, since something else may have started the service there."""
 
-import time
-from collections.abc import Collection
-
-from zraft.client.observe.ready_wait import POLL_S, Statuses
+from zraft.admin.job.polling import poll
+from zraft.client.observe.ready_wait import Statuses
 from zraft.client.transport.status import ask_all, ask_nodes
 from zraft.config import Config
 from zraft.raft.types import NodeId
@@ -19,20 +17,28 @@ def clean_up_standbys(config: Config, but: NodeId | None, until: float) -> bool:
     The results are in the nodes' statuses afterwards.
     """
     config, statuses = ask_all(config)
-    unasked = able_nodes(statuses, but)
-    if not unasked:
+    busy = able_nodes(statuses, but)
+    if not busy:
         return False
-    busy: Collection[NodeId] = unasked
-    while True:
-        if unasked:
-            replies = ask_nodes(config, CleanUp, nodes=unasked, timeout_s=_ANSWER_S)
-            unasked = {name for name, reply in replies.items() if reply is None}
-        _, statuses = ask_all(config)
+    unasked = _ask(config, busy)
+
+    def take(config: Config, statuses: Statuses) -> bool | None:
+        nonlocal busy, unasked
         unasked = {name for name in unasked if statuses.get(name) is not None}
-        busy = [name for name in busy if name in unasked or _is_busy(statuses, name)]
+        busy = {name for name in busy if name in unasked or _is_busy(statuses, name)}
         if not busy or monotonic() >= until:
             return True
-        time.sleep(POLL_S)  # The end of the hooks is part of the status.
+        if unasked:
+            unasked = _ask(config, unasked)
+        return None
+
+    return poll(config, take)
+
+
+def _ask(config: Config, nodes: set[NodeId]) -> set[NodeId]:
+    """Ask nodes to run their hooks; return those that have not answered."""
+    replies = ask_nodes(config, CleanUp, nodes=nodes, timeout_s=_ANSWER_S)
+    return {name for name, reply in replies.items() if reply is None}
 
 
 def able_nodes(statuses: Statuses, but: NodeId | None) -> set[NodeId]:

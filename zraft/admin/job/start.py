@@ -5,14 +5,14 @@ A *stop* is the state that ``zraft job stop`` records in the log. `job.facts` is
 means to wait a while after its start, to see that it does not crash.
 """
 
-import time
 from math import inf
 
 from zraft.admin.job.assumed_stop import AssumedStop
+from zraft.admin.job.polling import poll
 from zraft.admin.job.reread import ANSWER_S, reread_everywhere
 from zraft.admin.job.stop import Note, set_stopped
 from zraft.client.observe.finish_watch import FinishWatch
-from zraft.client.observe.ready_wait import POLL_S, WATCH_S, Statuses, awaited_run, default_timeout_s
+from zraft.client.observe.ready_wait import WATCH_S, Statuses, awaited_run, default_timeout_s
 from zraft.client.transport.status import ask_all, ask_nodes
 from zraft.config import Config
 from zraft.errors import InvalidRequest, ZraftError
@@ -66,13 +66,13 @@ def start_job(
 
 def await_start(config: Config, wait: "StartWait", assumed: AssumedStop | None = None) -> JobState:
     """Ask the nodes until `wait` is over."""
-    while True:
-        config, statuses = ask_all(config)
+
+    def take(config: Config, statuses: Statuses) -> JobState | None:
         if assumed is not None:
             assumed.repeat(config, statuses)
-        if (job := wait.take(statuses, monotonic())) is not None:
-            return job
-        time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
+        return wait.take(statuses, monotonic())
+
+    return poll(config, take)
 
 
 def _check_leaders_files(config: Config, job: JobState) -> None:
