@@ -1,8 +1,7 @@
 """The words for the reason of a leadership transfer.
 
-Commands of the previous release know no `TransferReason`, and classify a transfer by its text. So the texts in this
-module must not change while these commands are supported. Three of them are not the manual's words, and `sentence_of`
-has those.
+Commands of the previous release know no `TransferReason`, and classify a transfer by its text. So nodes must keep
+sending these texts while those commands are supported. Users see none that says "script": `sentence_of` has the words.
 """
 
 import re
