@@ -1,5 +1,7 @@
 """What the commands say and do while the job waits for its last node, and after a kill. No processes."""
 
+from unittest.mock import Mock
+
 import pytest
 from msgspec.structs import replace
 
@@ -7,10 +9,11 @@ from tests.hooks.scheduler_rig import established, following, scheduler
 from tests.job.history_events import DONE, START, event, script
 from tests.replica import job_situations as situations
 from tests.replica.virtual_service import Service, pair
+from zraft.admin.job import kills
 from zraft.admin.job.assumed_stop import AssumedStop
 from zraft.admin.job.handover import CLEANUP_S, handover_note, patience_s
 from zraft.admin.job.history import job_runs
-from zraft.admin.job.kills import kill_notes
+from zraft.admin.job.kills import Kills, kill_notes, silent_in
 from zraft.admin.job.remains import Kind, remains
 from zraft.admin.job.removal import awaited_holder_warning
 from zraft.admin.job.standby_cleanups import able_nodes
@@ -18,6 +21,7 @@ from zraft.admin.observe.findings import Level, Verdict
 from zraft.admin.observe.verdict import judge
 from zraft.cli.job.history import _keys, _line
 from zraft.cli.status import _enforce
+from zraft.client.observe.event_log import Past
 from zraft.client.observe.finish_watch import OBSTACLE_S, FinishWatch
 from zraft.client.observe.ready_wait import awaited_run, drain_notes
 from zraft.errors import ZraftError
@@ -130,6 +134,14 @@ def test_history_marks_the_run_that_was_assumed_stopped(record):
 
 def test_monitor_names_the_node_of_the_word():
     assert "job assumed to be stopped on a by command" in [each.text for each in happenings([WORD])]
+
+
+def test_kills_are_not_asked_of_a_silent_node(monkeypatch):
+    read_past = Mock(return_value=Past([[*START, script(9, "killed", **KILLED)]], [], []))
+    monkeypatch.setattr(kills, "read_past", read_past)
+    monkeypatch.setattr(kills.Topology, "of", lambda config: Mock(endpoints={"n1": "one", "n2": "two"}))
+    assert len(Kills().reported(None, silent_in(situations.running() | {"n2": None}))) == 1
+    assert read_past.call_args.args[1] == {"n1": "one"}
 
 
 def test_sigkill_is_in_the_note_the_history_the_monitor_and_the_log():

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from zraft.admin.job.handover import await_old_job, handover_note
-from zraft.admin.job.kills import Kills
+from zraft.admin.job.kills import Kills, silent_in
 from zraft.admin.observe.leader import Leader, find_leader, transfer
 from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common import durations
@@ -76,7 +76,7 @@ def leader(
         kills = Kills()
         found: Leader | None = transfer(config, transfer_to, timeout, print_note)
         statuses = await_old_job(config, timeout)
-        kill_notes = kills.reported(config) if job_state(statuses).facts.has_job else []
+        kill_notes = kills.reported(config, silent_in(statuses)) if job_state(statuses).facts.has_job else []
         for note in filter(None, (*kill_notes, handover_note(statuses))):
             print_note(note)
         # Warn if the leadership will not stay there.

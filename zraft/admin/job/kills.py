@@ -1,10 +1,11 @@
 """Finds the runs that zraft has ended with SIGKILL, so that the command which has stopped them can say so."""
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from zraft.client.history import hook_runs
 from zraft.client.observe.event_log import Records, merged, read_past
+from zraft.client.observe.ready_wait import Statuses
 from zraft.client.transport.topology import Topology
 from zraft.config import Config
 from zraft.raft.types import NodeId
@@ -21,12 +22,15 @@ class Kills:
     def __init__(self) -> None:
         self._since_ms = time.time_ns() // 1_000_000
 
-    def reported(self, config: Config) -> list[str]:
-        """Ask the nodes; return a note for each kill. `FinishWatch` reports those at the end of a stop grace."""
+    def reported(self, config: Config, silent: Container[NodeId]) -> list[str]:
+        """Ask the nodes; return a note for each kill. `FinishWatch` reports those at the end of a stop grace.
+
+        The `silent` nodes have just failed to answer, and are not waited for again.
+        """
         topology = Topology.of(config)
         past = read_past(
             topology.cluster_id,
-            topology.endpoints,
+            {node: endpoint for node, endpoint in topology.endpoints.items() if node not in silent},
             kinds=_KINDS,
             since_ms=self._since_ms,
             timeout_s=_ANSWER_S,
@@ -38,6 +42,11 @@ class Kills:
         """Return a note for each kill in the event files of this host, whose nodes may have exited."""
         events = merged(records.of_node(node, _KINDS, self._since_ms) or () for node in nodes)
         return [*kill_notes(events, with_stop_grace=True)]
+
+
+def silent_in(statuses: Statuses) -> list[NodeId]:
+    """Return the nodes that have not answered."""
+    return [node for node, status in statuses.items() if status is None]
 
 
 def kill_notes(events: Iterable[Event], *, with_stop_grace: bool) -> Iterator[str]:

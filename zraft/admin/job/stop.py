@@ -54,6 +54,8 @@ class Stopped(NamedTuple):
 
     stop: StopView
     doubts: list[Remnant]
+    silent: list[NodeId]
+    """The voters that did not answer at the last look."""
 
 
 def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -> Stopped:
@@ -188,9 +190,10 @@ class ProofWait:
 
         A node that has just returned, or has not learned of the end of its run yet, gets a moment to catch up.
         """
-        found = [*remains(self._look())]
+        facts = self._look()
+        found = [*remains(facts)]
         if all(each.is_doubt for each in found):
-            return Stopped(stop, found)
+            return Stopped(stop, found, facts.nodes.down)
         self._proved_at = min(self._proved_at, now)
         if now < min(self.until, self._proved_at + CLEANUP_PATIENCE_S):
             return None

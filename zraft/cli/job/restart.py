@@ -14,6 +14,7 @@ from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config
 from zraft.cluster.job.unapplied import unapplied_edits
+from zraft.wire.requests import StallReason
 
 Watch = Annotated[
     float | None,
@@ -48,7 +49,8 @@ def restart(
         print_note(line)
     kills = Kills()
     status = restart_script(config, timeout, print_note, watch)
-    for line in kills.reported(config):
+    silent = [node for node, why in status.hindered.items() if why == StallReason.UNHEARD]
+    for line in kills.reported(config, silent):
         print_note(line)
     if as_json:
         print(json.dumps({"node": status.node, "term": status.term}))

@@ -52,8 +52,8 @@ def stop(
     note_which(config, config_file)
     kills = Kills()
     # This returns once it is proved that the job has ended. A doubt is what zraft cannot tell even then.
-    recorded_stop, doubts = stop_job(config, reason, timeout, print_note)
-    for note in kills.reported(config):
+    recorded_stop, doubts, silent = stop_job(config, reason, timeout, print_note)
+    for note in kills.reported(config, silent):
         print_note(note)
     if as_json:
         keys = {"phase": Phase.STOPPED, "since": iso(recorded_stop.at_ms), "reason": recorded_stop.reason}
