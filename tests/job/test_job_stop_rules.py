@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
+from zraft.admin.job import polling, start
 from zraft.admin.job.remains import remains
 from zraft.admin.job.start import StartWait
 from zraft.admin.job.stop import CLEANUP_PATIENCE_S, ProofWait
@@ -141,6 +142,18 @@ def test_start_watches_a_new_run_but_not_one_that_was_there():
 def test_start_fails_without_a_ready_run(situation, now, text):
     with pytest.raises(ZraftError, match=text):
         StartWait(0, 60, None, print).take(situation(), now)
+
+
+@pytest.mark.parametrize(
+    ("before", "words"), [(situations.stopped, "the stop has ended, but "), (situations.crashed, "")]
+)
+def test_failed_start_speaks_of_a_stop_only_if_there_was_one(monkeypatch, before, words):
+    monkeypatch.setattr(start, "ask_all", lambda config: (config, before()))
+    monkeypatch.setattr(polling, "ask_all", lambda config: (config, situations.crashed()))
+    for name in ("_check_leaders_files", "reread_everywhere", "set_stopped"):
+        monkeypatch.setattr(start, name, lambda *given, **named: [])
+    with pytest.raises(ZraftError, match=f"^{words}the job failed on n1"):
+        start.start_job(None, 60, None, print)
 
 
 def test_no_command_waits_for_a_stopped_job():

@@ -53,15 +53,15 @@ def start_job(
     began = monotonic()
     if assume_stopped is None:
         assumed = None
-        wait = StartWait(began, timeout_s, watch_s, note)
+        done = "" if job_state(statuses).stop is None else "the stop has ended"
     else:
         assumed = AssumedStop.given(config, assume_stopped)
         assumed.repeat(config, statuses)
-        wait = StartWait(began, timeout_s, watch_s, note, done=f"the job counts as stopped on {assume_stopped}")
+        done = f"the job counts as stopped on {assume_stopped}"
     set_stopped(config, statuses, timeout_s, is_stopped=False)
     for line in not_reread:
         note(line)
-    return await_start(config, wait, assumed)
+    return await_start(config, StartWait(began, timeout_s, watch_s, note, done=done), assumed)
 
 
 def await_start(config: Config, wait: "StartWait", assumed: AssumedStop | None = None) -> JobState:
@@ -97,8 +97,8 @@ def default_watch_s(leader: Status, note: Note) -> float:
 class StartWait:
     """Waits for a ready run after a start. The caller polls the statuses, and passes them to `take`. No I/O.
 
-    `done` says what the command has already done, and begins each error message. A run counts as new from the time
-    `since` on, which defaults to `began`, the start of the wait.
+    `done` says what the command has already done, if anything, and begins each error message. A run counts as new from
+    the time `since` on, which defaults to `began`, the start of the wait.
     """
 
     def __init__(
@@ -108,12 +108,12 @@ class StartWait:
         watch_s: float | None,
         note: Note,
         *,
-        done: str = "the stop has ended",
+        done: str = "",
         since: float | None = None,
     ) -> None:
         self._began = began
         self._since = began if since is None else since
-        self._done = done
+        self._prefix = f"{done}, but " if done else ""
         self._timeout_s = timeout_s
         self._watch_s = watch_s
         self._note = note
@@ -133,9 +133,9 @@ class StartWait:
             raise ZraftError(f"another command has stopped the job again: {run.text}")
         self._finish.take(statuses, now)
         if self._finish.obstacle:
-            raise ZraftError(f"{self._done}, but {self._finish.obstacle}")
+            raise ZraftError(f"{self._prefix}{self._finish.obstacle}")
         if run.readiness is Readiness.FAILED:
-            raise ZraftError(f"{self._done}, but {run.text}; see zraft job status")
+            raise ZraftError(f"{self._prefix}{run.text}; see zraft job status")
         if run.readiness is Readiness.READY:
             return job if self._has_lasted(job, now) else None
         # No run is ready yet. `lack` says why, for the note or for the error at the timeout.
@@ -145,12 +145,12 @@ class StartWait:
             lack += ". That goes on, and the new run starts afterwards"
         if now >= self._began + self._timeout_s:
             hint = "" if "Run: " in lack else "; see zraft job status"  # It would be copied with the command.
-            raise ZraftError(f"{self._done}, but after the --timeout of {self._timeout_s:g} s, {lack}{hint}")
+            raise ZraftError(f"{self._prefix}after the --timeout of {self._timeout_s:g} s, {lack}{hint}")
         # A handover is slow if the old run had to finish first, which was reported already.
         is_expected = self._finish.has_begun and job.cause is Cause.SLOW_HANDOVER
         if words is not None and job.cause not in self._told and not is_expected:
             self._told.add(job.cause)
-            self._note(f"waiting, since {lack}")
+            self._note(f"waiting: {lack}")
         return None
 
     def _has_lasted(self, job: JobState, now: float) -> bool:
