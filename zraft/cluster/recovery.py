@@ -407,7 +407,7 @@ def losses(plan: Plan) -> list[str]:
     if others:
         lines.append(
             f"{', '.join(dict.fromkeys(others))} must join again without data. A node that returns with its old data"
-            f" stays out if it reaches {chosen.node} in time, and runs zraft 0.12 or later; stop any that still runs"
+            f" stays out if it reaches {chosen.node} in time; stop any that still runs"
         )
     if plan.missing:  # The log here may lack the pause, so the warning does not depend on it.
         lines.append(

@@ -60,8 +60,7 @@ class VoterCount(NamedTuple):
 def voter_count(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> VoterCount:
     """Return which voters are up.
 
-    A status is None for a node that does not answer. `members` is used only if the nodes are too old to report their
-    voters.
+    A status is None for a node that does not answer. `members` is used only if no node reports its voters.
     """
     known = {name: status for name, status in statuses.items() if status is not None}
     voters = voters_of(statuses, members)
