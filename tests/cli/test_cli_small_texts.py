@@ -11,7 +11,7 @@ from zraft.cli.kv.transfer import keys_text
 from zraft.cli.service import gateway_unit_text
 from zraft.cli.status import _entry_count
 from zraft.wire.fitness import Condition
-from zraft.wire.requests import FloatingIpView, MachineView
+from zraft.wire.requests import FloatingIpView, MachineView, StallReason
 from zraft.wire.script_lease import RunState, ScriptRun
 
 NODES = "nodes:\n  - {id: n1, peer: 'tcp://127.0.0.1:1', client: 'tcp://127.0.0.1:2', events: 'tcp://127.0.0.1:3'}\n"
@@ -36,6 +36,13 @@ def test_table_chooses_its_columns(settings, wide, has_hosts, optional):
     answer = replace(LEADER, host="web", hosts={"n1": "web"}) if has_hosts else LEADER
     headers = status_text.table(settings, {"n1": answer}, colour=False, wide=wide)[0].split()
     assert {*headers} == {"NODE", "ROLE", "TERM", "LEADER", "COMMIT", "LAST", "HEALTHY", "UPTIME", *optional}
+
+
+@pytest.mark.parametrize(("why", "shown"), [(StallReason.TOO_OLD, " shut out "), (StallReason.STUCK, " yes ")])
+def test_table_calls_no_node_healthy_that_is_shut_out(settings, why, shown):
+    answers = {"n1": status("n1", "follower", 1, "n2")}
+    leader = replace(status("n2", "leader", 1, "n2"), hindered={"n1": why})
+    assert shown in status_text.table(settings, answers, colour=False, all_answers=answers | {"n2": leader})[1]
 
 
 @pytest.mark.parametrize(

@@ -175,7 +175,8 @@ def test_hindered_voter_is_not_up_anywhere(
     cluster.run(NOTICED_MS)
     said, name = statuses(cluster), follower.id
     found, count = judge(said), voter_count(said)
-    assert (found.level, found.advice) == (Level.DEGRADED, f"{name} {why}. Run: zraft status {name}")
+    cure = "Stop it, upgrade it, and start it." if fault is pretend_older else f"Run: zraft status {name}"
+    assert (found.level, found.advice) == (Level.DEGRADED, f"{name} {why}. {cure}")
     assert found.text.endswith("2 of 3 nodes up; one more failure loses quorum.")
     row = node_row(name, Seen(0, 0, None, False), Cluster(said, {}, [], (), count))
     assert (row.mark, row.about) == ("!", why)

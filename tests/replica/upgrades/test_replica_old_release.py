@@ -5,6 +5,7 @@ import pytest
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_members import found, listed
 from zraft import __version__
+from zraft.admin.observe.verdict import judge
 from zraft.raft.messages import HeartbeatResponse
 from zraft.raft.types import Role
 from zraft.releases import PREVIOUS, is_old_release
@@ -60,6 +61,21 @@ def test_old_member_gets_no_entries_and_is_named_until_it_is_upgraded(cluster):
     restart(cluster, old, __version__)
     assert old.replica.raft.log.last_index == leader.replica.raft.log.last_index
     assert (leader.replica.status().hindered, leader.replica.status().warnings) == ({}, [])
+
+
+def test_leader_whose_only_follower_is_shut_out_is_named_with_the_cure(cluster):
+    leader = cluster.led()
+    old = follower_of(cluster)
+    restart(cluster, old, "0.20.0")
+    down = next(node for node in cluster.running if node not in (leader, old))
+    down.kill()
+    cluster.run(3_000)
+    verdict = judge({node.id: node.replica.status() for node in (leader, old)} | {down.id: None})
+    assert not verdict.serves and verdict.text.startswith(f"{leader.id} was elected, but has no quorum: 1 of 3")
+    assert verdict.statements == (
+        f"{old.id} {StallReason.TOO_OLD}. Stop it, upgrade it, and start it.",
+        f"{down.id} is unreachable. Check its host.",
+    )
 
 
 def test_member_of_the_previous_release_takes_part(cluster):

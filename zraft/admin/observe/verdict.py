@@ -34,12 +34,13 @@ from zraft.text import spoken
 from zraft.wire import split_brain
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
 from zraft.wire.script_lease import RunState
-from zraft.wire.sides import rival_sides, side_of
+from zraft.wire.sides import leading, rival_sides, side_of
 from zraft.wire.voter_count import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.wire.voters import Voters
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
 _JOB_LEVELS = {None: Level.OK, Severity.DEGRADED: Level.DEGRADED, Severity.FAILING: Level.FAILING}
+_UPGRADE = "Stop it, upgrade it, and start it."
 BY_INJECTION = "by fault injection. Run: zraft cluster heal"
 JOB_IS_UP = ("The job has been running on ", "The job is active on ")
 """How the statements begin that say only where the job works."""
@@ -144,7 +145,7 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
     yield Finding(Kind.SERVES, Level.OK, f"{who} {_how_many(nodes)}; {_tolerance(nodes)}.")
     yield from _degraded_by(Kind.STALLED, _about_stalled(nodes, nodes.answering))
     if is_old_release(leader.version):  # A request for a vote names no version, so it can win before it is shut out.
-        too_old = f"{leader.node} {StallReason.TOO_OLD}, but leads. Stop it, upgrade it, and start it."
+        too_old = f"{leader.node} {StallReason.TOO_OLD}, but leads. {_UPGRADE}"
         yield Finding(Kind.STALLED, Level.DEGRADED, advice=(too_old,))
     yield from _degraded_by(Kind.BROKEN_LINKS, about_links(nodes))
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
@@ -208,6 +209,8 @@ def _about_stalled(nodes: VoterCount, names: Iterable[NodeId]) -> str:
         return f"{name} {why}."
     if why == StallReason.LOST_DATA:
         return f"{name} {why}. Run: zraft member replace {name}"
+    if why == StallReason.TOO_OLD:
+        return f"{name} {why}. {_UPGRADE}"
     is_test = any(status.cut_off_from for status in nodes.known.values())  # Only fault injection sets this field.
     command = "zraft cluster heal" if is_test else f"zraft status {name}"
     return f"{name} {why}. Run: {command}"
@@ -300,6 +303,9 @@ def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float
         text = f"No quorum: no side of the partition has {voters.majority} nodes."
         sides = " | ".join(map(" ".join, groups))
         advice = (*_about_down(nodes, processes), f"The nodes are split into {sides} {BY_INJECTION}")
+    elif nodes.spare < 0 and StallReason.TOO_OLD in nodes.stalled.values() and (leader := leading(nodes.known)):
+        text = f"{leader.node} was elected, but has no quorum: {_how_many(nodes)}, {_are_needed(voters)}."
+        advice = (_about_stalled(nodes, answering), *_about_down(nodes, processes))
     elif nodes.spare < 0 and not _is_deposed_soon(nodes):
         text = f"No quorum: {_how_many(nodes)}, {_are_needed(voters)}."
         advice = (_about_stalled(nodes, answering), *_to_start(nodes, processes))
