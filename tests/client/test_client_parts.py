@@ -15,7 +15,7 @@ from tests.client.fake_store import FakeStore, fake_store
 from tests.cluster.statuses import status
 from zraft import AsyncClient, DistDict
 from zraft.admin import key_file
-from zraft.admin.job import removal, restart, start, stop
+from zraft.admin.job import polling, removal, start, stop
 from zraft.admin.observe import drift, health, notices, roles
 from zraft.client import proxy
 from zraft.client.calls.awaiting import wait_at_most
@@ -103,13 +103,12 @@ def test_class_of_the_main_program_is_found_by_its_import_name() -> None:
     assert not proxy._is_path_of(kind, "elsewhere:Jobs")
 
 
-def test_start_and_restart_poll_until_their_wait_is_over(monkeypatch: pytest.MonkeyPatch, watched: Config) -> None:
-    for module, poll in ((start, start.await_start), (restart, restart._await_pair)):
-        monkeypatch.setattr(module, "ask_all", lambda config: (config, LEADS))
-        monkeypatch.setattr(module, "POLL_S", 0)
-        wait = Mock(**{"take.side_effect": [None, "over"]})
-        assert poll(watched, wait) == "over"
-        assert [each.args[0] for each in wait.take.call_args_list] == [LEADS, LEADS]
+def test_start_polls_until_its_wait_is_over(monkeypatch: pytest.MonkeyPatch, watched: Config) -> None:
+    monkeypatch.setattr(polling, "ask_all", lambda config: (config, LEADS))
+    monkeypatch.setattr(polling, "POLL_S", 0)
+    wait = Mock(**{"take.side_effect": [None, "over"]})
+    assert start.await_start(watched, wait) == "over"
+    assert [each.args[0] for each in wait.take.call_args_list] == [LEADS, LEADS]
 
 
 def test_stop_follows_a_finishing_job_also_without_a_leader(monkeypatch: pytest.MonkeyPatch, watched: Config) -> None:

@@ -28,7 +28,7 @@ def waiting(notes=None, *, covers_lease=False):
 def test_only_a_proof_ends_the_wait(awaits):
     wait = waiting()
     assert wait.take(stop(awaits), 0) is None
-    assert wait.take(stop(None), 1) == (stop(None), [])
+    assert wait.take(stop(None), 1) == (stop(None), [], [])
 
 
 def test_timeout_says_that_the_stop_stands():

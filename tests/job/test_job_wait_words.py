@@ -9,7 +9,7 @@ from tests.hooks.scheduler_rig import established, following, scheduler
 from tests.job.history_events import DONE, START, event, script
 from tests.replica import job_situations as situations
 from tests.replica.virtual_service import Service, pair
-from zraft.admin.job import kills
+from zraft.admin.job import kills, polling, standby_cleanups
 from zraft.admin.job.assumed_stop import AssumedStop
 from zraft.admin.job.handover import CLEANUP_S, handover_note, patience_s
 from zraft.admin.job.history import job_runs
@@ -241,6 +241,18 @@ def test_node_that_takes_the_job_forgets_the_request_for_a_cleanup():
 def test_node_of_the_previous_release_is_not_asked_for_a_cleanup(waiting):
     statuses = with_condition(waiting, "n2", runs_role_hook=None) | {"n3": None}
     assert (able_nodes(statuses, None), able_nodes(statuses, "n1")) == ({"n1"}, set())
+
+
+def test_standby_is_asked_until_it_answers_and_awaited_until_its_hook_has_ended(waiting, monkeypatch):
+    idle, busy = (with_condition({"n1": waiting["n1"]}, "n1", runs_role_hook=runs) for runs in (False, True))
+    looks = [idle, busy, idle]
+    ask_nodes = Mock(side_effect=[{"n1": None}, {"n1": "done"}])
+    monkeypatch.setattr(standby_cleanups, "ask_all", lambda config: (config, idle))
+    monkeypatch.setattr(standby_cleanups, "ask_nodes", ask_nodes)
+    monkeypatch.setattr(polling, "ask_all", lambda config: (config, looks.pop()))
+    monkeypatch.setattr(polling, "POLL_S", 0)
+    assert standby_cleanups.clean_up_standbys(None, None, float("inf"))
+    assert (looks, ask_nodes.call_count) == ([], 2)
 
 
 def test_check_fails_on_a_failing_job_but_not_on_a_degraded_cluster():
