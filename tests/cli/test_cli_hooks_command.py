@@ -66,7 +66,7 @@ def test_check_describes_programs_and_handover_time(shell: Shell) -> None:
         f"Follower hook:  {shell.script}",
         "                timeout 3 s, retried after a failure, which blocks a failover",
         f"Health check:   {shell.script} -q",
-        "                every 2 s, timeout 1 s",
+        "                every 2 s, timeout 5 s",
         "                unfit after 3 failures in a row, fit after 4 successes",
         "If the leader's host is lost, the next leader waits 18.3 s:",
         "    3 s  follower hook timeout (--follower-timeout)",

@@ -468,9 +468,16 @@ def test_script_without_a_deadline_is_not_said_to_run_nowhere() -> None:
     assert (level, advice) == (Level.DEGRADED, "The job may still be running on n1. The leader waits for proof.")
 
 
-@pytest.mark.parametrize(("code", "cause"), [(1, "raise --start-period"), (127, "cannot start one of its programs")])
-def test_check_that_has_never_passed_gets_its_likely_cause(code: int, cause: str) -> None:
-    failed = Condition(has_script=True, check_failure=f"exit code {code}", check_failed_term=3)
+@pytest.mark.parametrize(
+    ("failure", "cause"),
+    [
+        ("exit code 1", "raise --start-period"),
+        ("exit code 127", "cannot start one of its programs"),
+        ("it timed out after the --check-timeout of 5 s", "raise --check-timeout"),
+    ],
+)
+def test_check_that_has_never_passed_gets_its_likely_cause(failure: str, cause: str) -> None:
+    failed = Condition(has_script=True, check_failure=failure, check_failed_term=3)
     holder = Condition(has_script=True, is_holder=True, is_unproven=True)
     assert cause in verdict(n1=status("n1", condition=failed), n2=status("n2", condition=holder))[2]
 

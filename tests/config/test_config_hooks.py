@@ -39,7 +39,7 @@ def test_path_is_enough_for_a_program(load, tmp_path):
     assert hooks.leader == f"{tmp_path}/l.sh"
     assert hooks.program("leader") == HookProgram((f"{tmp_path}/l.sh",))
     assert hooks.program("stop") is None
-    assert hooks.check == HookCheck((f"{tmp_path}/c.sh",), 2_000, 1_000, 2, 3)
+    assert hooks.check == HookCheck((f"{tmp_path}/c.sh",), 2_000, 5_000, 2, 3)
 
 
 @pytest.mark.parametrize(
@@ -98,8 +98,6 @@ def test_map_in_variable_replaces_whole_program(load, tmp_path, monkeypatch):
         ("l, stop: {run: s, on_failure: retry}", "FILE:1: hooks.stop.on_failure: is only for hooks.leader, hooks.follower, hooks.leader_changed; remove it"),
         ("l, check: {run: c, mode: any}", "FILE:1: hooks.check.mode: no such key; correct or remove it"),
         ("l, check: {run: c, rise: 0}", "FILE:1: hooks.check.rise: must be a whole number from 1 to 10000000, not 0"),
-        ("l, check: {run: c,\n timeout_ms: 2000}", "FILE:2: hooks.check.timeout_ms: 2000 must be below hooks.check.interval_ms, 2000, or two runs would overlap; lower it or raise the other"),
-        ("l, check: {run: c,\n interval_ms: 1000}", "FILE:2: hooks.check.timeout_ms: 1000 must be below hooks.check.interval_ms, 1000, or two runs would overlap; lower it or raise the other"),
         ("l, clock_drift_max: 0.6", "FILE:1: hooks.clock_drift_max: must be a number from 0 to 0.5, not 0.6"),
         ("l, clock_drift_max: .nan", "FILE:1: hooks.clock_drift_max: must be a number from 0 to 0.5, not nan"),
         ("l, yield_after_ms: soon", "FILE:1: hooks.yield_after_ms: must be a whole number from 1 to 86400000 or null, not 'soon'"),

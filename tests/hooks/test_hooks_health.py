@@ -47,11 +47,25 @@ def test_check_runs_at_each_interval_and_never_twice() -> None:
         "ZRAFT_LEADER_HOST": "",
     }
     assert (first["argv"], first["timeout_ms"]) == (["/check", "-q"], 1_000)
+    health.reported(guard_report({"kind": "failed", "seq": first["seq"], "exit_code": 127, "reason": "gone"}))
     assert health.deadline == 2_050
     assert health.tick(60) is None
-    assert health.tick(2_050) is None, "the first has not ended"
-    health.reported(guard_report({"kind": "failed", "seq": first["seq"], "exit_code": 127, "reason": "gone"}))
-    assert health.tick(4_050) is not None
+    assert health.tick(2_050) is not None
+    assert health.tick(4_050) is None, "the second has not ended"
+
+
+def test_run_that_is_due_waits_for_the_last_and_no_longer() -> None:
+    health = Checked(timeout_ms=5_000)
+    assert health.tick(0) is not None
+    assert [health.tick(2_000), health.tick(4_000)] == [None, None]
+    assert health.deadline > 4_000, "the node must not spin meanwhile"
+    health.reported(guard_report({"kind": "ended", "seq": 1, "exit_code": None, "reason": "timeout"}))
+    assert health.tick(5_000) is not None
+
+
+@pytest.mark.parametrize(("timeout_ms", "round_ms"), [(1_000, 3_000), (5_000, 10_000)])
+def test_round_allows_for_the_run_that_has_just_begun(timeout_ms: int, round_ms: int) -> None:
+    assert Checked(timeout_ms=timeout_ms).result.round_ms == round_ms
 
 
 def test_fitness_changes_after_results_in_a_row() -> None:
@@ -71,9 +85,9 @@ def test_fitness_changes_after_results_in_a_row() -> None:
 @pytest.mark.parametrize(
     ("end", "says"),
     [
-        ({"code": None, "reason": "timeout"}, "it timed out"),
+        ({"code": None, "reason": "timeout"}, "it timed out after the --check-timeout of 1 s"),
         ({"code": None}, "signal 9"),
-        ({"code": 0, "reason": "timeout"}, "it timed out"),
+        ({"code": 0, "reason": "timeout"}, "it timed out after the --check-timeout of 1 s"),
         ({"code": None, "kind": "failed", "reason": "/check: no such file"}, "/check: no such file"),
     ],
 )
@@ -148,7 +162,7 @@ def test_run_that_began_before_job_start_does_not_count_for_it() -> None:
     passed = {"kind": "ended", "exit_code": 0, "reason": "exit"}
     assert health.tick(0) is not None
     health.observe(CheckContext(job_starts=1), 100)
-    assert health.deadline == 2_000, "no run can begin beside the active one"
+    assert health.deadline > 100, "no run can begin beside the active one"
     health.reported(guard_report({**passed, "seq": 1}))
     assert health.result.passed_after_start == 0
     assert health.tick(100) is not None

@@ -60,8 +60,7 @@ def saved():
 def test_job_is_short_for_ordinary_keys(is_new):
     if not is_new:
         up()
-    (note,) = [each for each in up("./job", "a b", follower="job", check="./job x", grace=1.5).notes if "note" in each]
-    assert "different directories" in note
+    assert not [each for each in up("./job", "a b", follower="job", check="./job x", grace=1.5).notes if "note" in each]
     assert saved() == {
         "grace_ms": 1_500,
         "leader": {
@@ -70,7 +69,7 @@ def test_job_is_short_for_ordinary_keys(is_new):
             "mode": "service",
             "inherit_env": True,
         },
-        "follower": {"run": "../job", "inherit_env": True},
+        "follower": {"run": "../job", "cwd": "..", "inherit_env": True},
         "check": {"run": ["/bin/sh", "-c", "exec ./job x"], "cwd": "..", "inherit_env": True},
     }
 
@@ -220,13 +219,11 @@ def test_redirection_of_bash_is_warned_of():
     assert ("2>&1" in " ".join(up("sh", "-c", "ls 'a' &>log").notes)) is not bool(is_bash)
 
 
-def test_hook_in_place_of_a_job_says_what_it_keeps():
+def test_hook_in_place_of_a_job_says_what_it_resets():
     up("./job")
-    assert "keeps mode: service, inherit_env: true from" in " ".join(up(leader="job").notes)
-    launch = prepare(UpOptions(edit=parse_flags("true", None, "oneshot", None), directory=RUN), {}, lambda _: True)
-    launch.lock.release()
-    assert "keeps inherit_env: true from" in " ".join(launch.notes)
-    assert "hook keeps" not in " ".join(up("./job").notes)
+    assert "the new leader hook resets mode, inherit_env;" in " ".join(up(leader="job").notes)
+    assert saved() == {"leader": {"run": "../job", "cwd": ".."}}
+    assert "resets" not in " ".join(up("./job").notes)
 
 
 def test_advice_names_the_directory_of_the_job_and_a_way_to_more_nodes(here):

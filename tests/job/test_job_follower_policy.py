@@ -87,16 +87,18 @@ def of_previous_release(config: Config) -> Report:
     report = report_of(config)
     defaults = {"hooks.follower.on_failure": Setting("retry"), "hooks.on_power_off_failure": Setting("wait")}
     defaults |= {f"hooks.{event}.sigterm": Setting("all") for event in ("leader", "follower")}
+    if config.hooks.check is not None:
+        defaults["hooks.check.timeout_ms"] = Setting(1_000)
     return replace(report, settings=report.settings | defaults)
 
 
 def test_same_file_is_the_same_job_in_the_previous_release(tmp_path):
-    config = configured(tmp_path, "leader: /start, follower: /stop")
+    config = configured(tmp_path, "leader: /start, follower: /stop, check: /check")
     assert compare.warning({"a": report_of(config), "b": of_previous_release(config)}) == ""
 
 
 def test_node_of_the_previous_release_does_not_differ_from_its_file(tmp_path, monkeypatch):
-    config = configured(tmp_path, "leader: /start, follower: /stop")
+    config = configured(tmp_path, "leader: /start, follower: /stop, check: /check")
     monkeypatch.setattr(drift, "local_reports", lambda *_: {"n1": of_previous_release(config)})
     assert drift.file_warnings(config, {}) == {"n1": []}
 

@@ -11,7 +11,7 @@ from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
 from zraft.config.job.hook_list import with_scripts
 from zraft.config.loading import load_file_alone
-from zraft.config.up_options import Step
+from zraft.config.up_options import Step, edit_of
 
 NODES = "nodes:  # ours\n  - {id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}\n"
 CASES = {
@@ -37,12 +37,12 @@ CASES = {
         'hooks:\n  # mine\n  leader: "/new"  # since May\n  stop: /s\n',
     ),
     "map in a line": (
-        "hooks:\n  leader: {run: /old, mode: service}\n  stop: /s\n",
-        'hooks:\n  leader: {run: "/new", mode: service}\n  stop: /s\n',
+        "hooks:\n  leader: {run: /old, user: web}\n  stop: /s\n",
+        'hooks:\n  leader: {run: "/new", user: web}\n  stop: /s\n',
     ),
     "map in lines": (
-        "hooks:\n  leader:\n    run: /old\n    mode: service  # it stays\n  stop: /s\n",
-        'hooks:\n  leader:\n    run: "/new"\n    mode: service  # it stays\n  stop: /s\n',
+        "hooks:\n  leader:\n    run: /old\n    user: web  # it stays\n  stop: /s\n",
+        'hooks:\n  leader:\n    run: "/new"\n    user: web  # it stays\n  stop: /s\n',
     ),
     "same path": ("hooks:\n  leader: /new\n", "hooks:\n  leader: /new\n"),
 }
@@ -51,9 +51,8 @@ CASES = {
 def save_flags(file: Path, flags: dict[str, str]) -> bool:
     """Write the flags into a file; return False if its format does not allow that."""
     text = file.read_bytes().decode()
-    before = after = Job.of(load_file_alone(str(file)).hooks)
-    for key, value in flags.items():
-        after = Step.decoded(key, value).edit.apply(after)
+    before = Job.of(load_file_alone(str(file)).hooks)
+    after = edit_of({key: Step.decoded(key, value) for key, value in flags.items()}, None).apply(before)
     try:
         file.write_bytes(with_scripts(text, before, after, file).encode())
     except UnusualLayout:

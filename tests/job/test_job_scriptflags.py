@@ -68,7 +68,7 @@ def test_command_is_saved_as_typed_with_its_directory(here: Path, line: str, is_
 def test_existing_file_is_a_path_whatever_its_name(here: Path, name: str) -> None:
     write_script(here / name)
     up(name)
-    assert saved() == {"leader": f"../{name}"}
+    assert saved() == {"leader": {"run": f"../{name}", "cwd": ".."}}
 
 
 def test_directory_hides_no_program(here: Path) -> None:
@@ -93,23 +93,21 @@ def test_mistyped_script_changes_nothing(text: str) -> None:
 
 
 def test_command_keeps_the_other_keys_and_comments(here: Path) -> None:
-    edit("  leader:\n    run: ../lead.sh\n    mode: service  # mine\n    env: {A: b}\n")
+    edit("  leader:\n    run: ../lead.sh\n    mode: service\n    env: {A: b}  # mine\n")
     up("sh lead.sh")
     assert saved()["leader"] == {
         "run": ["/bin/sh", "-c", "sh lead.sh"],
-        "mode": "service",
         "env": {"A": "b"},
         "cwd": "..",
     }
     assert "# mine" in FILE.read_text()
 
 
-def test_path_drops_the_directory_of_a_command_but_not_that_of_a_path(here: Path) -> None:
-    up("sh lead.sh")
-    assert any(f"the leader hook no longer runs in {here};" in note for note in up("lead.sh").notes)
+def test_saved_file_moves_to_the_typed_directory_only_if_it_is_given_again(here: Path) -> None:
+    edit("  leader: ../lead.sh\n")
     assert of_nodes(up()).program("leader") == HookProgram((f"{here}/lead.sh",))
-    FILE.write_text(FILE.read_text().replace('lead.sh"}', 'lead.sh", cwd: /tmp}'))
-    assert of_nodes(up(shutil.which("true"))).leader.cwd == "/tmp"
+    assert any(f"the leader hook now runs in {here} instead of {here}/.zraft;" in note for note in up("lead.sh").notes)
+    assert of_nodes(up()).leader.cwd == str(here)
 
 
 def test_none_removes_a_script_for_later_starts_too(here: Path) -> None:
@@ -121,7 +119,7 @@ def test_none_removes_a_script_for_later_starts_too(here: Path) -> None:
     up(follower="none")
     assert saved() == {}
     up("./lead.sh")
-    assert saved() == {"leader": "../lead.sh"}
+    assert saved() == {"leader": {"run": "../lead.sh", "cwd": ".."}}
 
 
 def test_flags_for_a_file_reach_the_nodes_and_leave_the_file(here: Path) -> None:
@@ -141,7 +139,7 @@ def test_env_file_is_set_for_each_script_and_removed_again(here: Path) -> None:
     edit("  leader: ../lead.sh\n  stop: {run: ../lead.sh, env_file: /dev/null/old}\n  check: ../lead.sh\n")
     assert any(".env instead of /dev/null/old" in note for note in up(env_file=".env").notes)
     assert saved() == {key: {"run": "../lead.sh", "env_file": "../.env"} for key in ("leader", "stop", "check")}
-    assert any("the follower hook does not get" in note for note in up(follower="true").notes)
+    assert of_nodes(up(follower="true")).follower.env_file == f"{here}/.env"
     up(env_file="none")
     assert not [each for each in scripts_of(of_nodes(up())).values() if each.env_file]
 

@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.executables import write_script
 from zraft.cli import commands
+from zraft.cli.common.job_options import JobFlags
 from zraft.cli.job.change_words import old_grace_notes, without_repeated_notes
 from zraft.cluster.job import change as job_change
 from zraft.cluster.launch import UpOptions, prepare
@@ -241,7 +242,7 @@ EVENTS = {"--": "leader", "--leader-script": "leader", "--follower-script": "fol
 
 
 def modelled(saved, flags, here):
-    """Return the scripts after ``job set`` as the manual describes it; None for a refusal."""
+    """Return the scripts after ``job set`` or a start, as the manual describes it; None for a refusal."""
     given = {EVENTS[flag]: flags[flag] for flag in EVENTS if flag in flags}
     cwd = here / flags.get("--cwd", "")
     scripts = {event: dict(keys) for event, keys in saved.items() if given.get(event) != "none"}
@@ -251,6 +252,8 @@ def modelled(saved, flags, here):
             inherits = event != "leader" and scripts.get("leader", {}).get("inherit_env")
             scripts[event] = variables | {"inherit_env": inherits}
         scripts[event] |= {"command": given[event] if " " in given[event] else str(cwd / given[event]), "cwd": str(cwd)}
+        if "leader" in scripts:
+            scripts[event]["cwd"] = scripts["leader"]["cwd"]
         scripts[event] |= {"inherit_env": True} if "--" in flags else {}
     of_leader = {"command": f"exec {flags['--']}", "mode": "service"} if "--" in flags else {}
     of_leader |= {"mode": flags["--leader-mode"]} if "--leader-mode" in flags else {}
@@ -266,6 +269,14 @@ def modelled(saved, flags, here):
     return {event: {key: value for key, value in (keys | of_all).items() if value} for event, keys in scripts.items()}
 
 
+def start_with(flags):
+    """Save these flags as ``cluster up`` does."""
+    typed = JobFlags(**{flag[2:].replace("-", "_"): value for flag, value in flags.items() if flag != "--"})
+    typed = typed._replace(grace=typed.grace and float(typed.grace))
+    given = typed.edit([flags["--"]] if "--" in flags else None, RUN)
+    prepare(UpOptions(edit=given, directory=RUN), {"PATH": os.environ["PATH"]}, lambda _: True).lock.release()
+
+
 @pytest.mark.parametrize("seed", range(2))
 def test_random_commands_agree_with_a_model(job, here, seed):
     chance = random.Random(seed)
@@ -279,8 +290,9 @@ def test_random_commands_agree_with_a_model(job, here, seed):
         wanted_ms = int(flags["--grace"]) * 1_000 if "--grace" in flags else grace_ms
         is_change = (wanted, wanted_ms) != (scripts, grace_ms)
         if chance.random() < 0.1:
-            assert job("remove")["changed"] is bool(scripts)
+            assert job("remove")["changed"] is (bool(scripts) or grace_ms != 5_000)
             scripts = {}
+            grace_ms = 5_000
         elif wanted is None:
             with pytest.raises(ConfigError):
                 job("set", *words)
@@ -288,7 +300,10 @@ def test_random_commands_agree_with_a_model(job, here, seed):
             assert job("set", "--dry-run", *words)["changed"] is is_change, words
             up()
         else:
-            assert job("set", *words)["changed"] is is_change, words
+            if chance.random() < 0.5:
+                assert job("set", *words)["changed"] is is_change, words
+            else:
+                start_with(flags)
             scripts = wanted
             grace_ms = wanted_ms
         shown = job("show")
@@ -343,11 +358,26 @@ def test_change_is_told_with_its_surprises(job, here, capsys, monkeypatch):
 
 
 @pytest.mark.parametrize(("grace", "kept"), [("1", ["Kept: grace (1 s)"]), ("5", [])])
-def test_grace_of_a_removed_job_is_named_unless_it_is_the_default(job, capsys, grace, kept):
+def test_grace_of_the_old_program_is_named_unless_it_is_the_default(job, capsys, grace, kept):
     job("set", "--grace", grace, "--", "./a")
-    job("remove")
     assert commands.run(["job", "set", "--", "./b"]) == 0
     assert [line for line in capsys.readouterr().out.splitlines() if line.startswith("Kept")] == kept
+
+
+def test_removed_job_leaves_no_grace_period(job):
+    job("set", "--grace", "1", "--stop-grace", "2", "--", "./a")
+    job("remove")
+    assert "grace" not in FILE.read_text()
+
+
+def test_check_timeout_is_saved_and_may_exceed_the_interval(job):
+    with pytest.raises(ConfigError, match="--check-timeout: there is no check; add --check"):
+        job("set", "--check-timeout", "9", "--", "./a")
+    job("set", "--leader-check", "./b", "--", "./a")
+    assert load(FILE).hooks.check.timeout_ms == 5_000
+    job("set", "--check-timeout", "9")
+    job("set", "--check", "./a")
+    assert load(FILE).hooks.check.timeout_ms == 9_000
 
 
 def test_unexpanded_path_is_noted_with_its_source(here):
@@ -446,14 +476,14 @@ def sigterm():
     return load(FILE).hooks.program("leader").sigterm
 
 
-def test_signal_to_is_saved_kept_by_a_start_and_reset_with_a_new_program(job, capsys):
-    up("./a", signal_to="main")
-    up("./b")
+def test_signal_to_is_saved_and_reset_with_a_new_program(job, capsys):
+    up("./b", signal_to="main")
     job("set", "--grace", "3")
     assert sigterm() == "main"
     assert commands.run(["job", "set", "--", "./a"]) == 0
     assert "--signal-to group (was main)" in capsys.readouterr().out
     assert sigterm() == "group"
     job("set", "--signal-to", "all", "--", "./a")
-    up("./b")
     assert sigterm() == "all"
+    up("./b")
+    assert sigterm() == "group"

@@ -45,13 +45,6 @@ def activate(directory, monkeypatch):
     monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
 
 
-def test_new_command_lists_what_it_keeps():
-    up("./job", stop_signal="QUIT")
-    edit_job("env", {"PASSWORD": "hunter2"})
-    assert "hook keeps" not in up("./job")
-    assert re.search("keeps env: PASSWORD, stop_signal: QUIT from .*zraft job set", up("./job", "new"))
-
-
 def test_program_that_is_found_elsewhere(here, monkeypatch):
     activate(here / "venv", monkeypatch)
     up("worker")
@@ -61,8 +54,9 @@ def test_program_that_is_found_elsewhere(here, monkeypatch):
 
 
 def test_hooks_in_two_directories(here):
-    assert "different directories" not in up(leader="./job", check="true")
-    assert f"the leader hook in {here}/.zraft, the follower hook in {here};" in up(follower="rm -f leads")
+    up(leader="./job", follower="./job")
+    edit_job("cwd", "/")
+    assert f"the leader hook in /, the follower hook in {here};" in up()
     assert "different directories" not in up(cwd=".")
 
 

@@ -124,7 +124,7 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
     # Both calls return notes on flags that the text has not taken.
     if saving.unkept(file, text, machine.edit, {}) or own_machines.pass_on(file, text, choice, {}):
         raise ConfigError(f"{file}: cannot be changed automatically in this format; add hooks and machines by hand")
-    surprises = start_notes.replacements(file, old_text, new_settings, machine.edit, machine.environment)
+    surprises = start_notes.moved_program(file, old_text, new_settings, machine.edit, machine.environment)
     file_flags.save_job(file, text, machine.edit, record_of(machine.environment, machine.edit))
     for line in (*replaced, *surprises):
         note(line)

@@ -23,6 +23,7 @@ MUST_AGREE = (*SHARED_KEYS, "cluster.name", "discovery.expect", "discovery.remov
 _CHANGED_DEFAULTS = {
     "hooks.follower.on_failure": "block",
     "hooks.on_power_off_failure": "block",
+    "hooks.check.timeout_ms": HookCheck(()).timeout_ms,
     **{f"hooks.{event}.sigterm": "group" for event in PROGRAMS},
 }
 """The present defaults of the keys for which a node of the previous release reports others."""

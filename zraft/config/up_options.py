@@ -13,9 +13,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from zraft.config.job.definition import Job
-from zraft.config.job.edit import FLAGS, NONE, JobEdit, Rules, TypedLine
-from zraft.config.schema import PROGRAMS, Hooks
+from msgspec.structs import asdict
+
+from zraft.config.job.definition import Job, settings_in
+from zraft.config.job.edit import FLAGS, NONE, JobEdit, TypedLine
+from zraft.config.schema import Hooks
 from zraft.config.settings import Settings
 
 VARIABLE = "_ZRAFT_UP"
@@ -33,11 +35,6 @@ class Step(NamedTuple):
 
     field: str
     value: Any
-
-    @property
-    def edit(self) -> JobEdit:
-        """The edit that has only this field."""
-        return JobEdit(**{self.field: self.value})
 
     @property
     def text(self) -> str:
@@ -75,6 +72,13 @@ def steps_of(edit: JobEdit) -> dict[str, Step]:
     return steps | {f"hooks.{event}.inherit_env": Step("inherit_env", (event,)) for event in edit.inherit_env}
 
 
+def edit_of(steps: Mapping[str, Step], directory: str | None) -> JobEdit:
+    """Return the edit that has these steps, and was typed in `directory`."""
+    fields = {step.field: step.value for step in steps.values()}
+    fields["inherit_env"] = tuple(step.value[0] for step in steps.values() if step.field == "inherit_env")
+    return JobEdit(**fields, directory=directory)
+
+
 class Additions(NamedTuple):
     """The defaults and flags of one ``zraft cluster up``."""
 
@@ -84,6 +88,8 @@ class Additions(NamedTuple):
     """Values of options that nothing else sets."""
     env_file: str | None = None
     """The file of ``--env-file``, so that a restart can tell of an edit."""
+    directory: str | None = None
+    """Where the flags were typed."""
 
     @classmethod
     def of(cls, env: Mapping[str, str]) -> "Additions":
@@ -94,22 +100,30 @@ class Additions(NamedTuple):
             steps[_SIGTERM] = steps.pop(_GIVEN_SIGTERM)
         return cls(steps, *rest)
 
+    def with_edit(self, edit: JobEdit) -> "Additions":
+        """Return these additions with the flags of `edit` in place of their own."""
+        return self._replace(flags=steps_of(edit), directory=edit.directory)
+
     def added_to(self, env: Mapping[str, str]) -> dict[str, str]:
         """Return an environment that carries these additions, and no others."""
         flags = {key: step.encoded() for key, step in self.flags.items()}
         if _SIGTERM in flags:
             flags[_GIVEN_SIGTERM] = flags.pop(_SIGTERM)
-        return {**env, VARIABLE: json.dumps([flags, self.defaults, self.env_file])}
+        return {**env, VARIABLE: json.dumps([flags, self.defaults, self.env_file, self.directory])}
 
     def put_flags(self, settings: Settings) -> None:
-        """Apply each flag to the hooks in `settings`, and record it as the origin of what it sets.
+        """Apply the flags to the hooks in `settings`, and record each as the origin of what it sets.
 
         A flag for a hook or check that does not exist is a mistake.
         """
+        if not self.flags:
+            return
+        edit = edit_of(self.flags, self.directory)
+        before = Job.of(Hooks(**{name: settings.values[f"hooks.{name}"] for name in Hooks.__struct_fields__}))
+        job = edit.apply(before)
+        settings.values |= {f"hooks.{name}": value for name, value in asdict(job.hooks()).items()}
         for key, step in self.flags.items():
-            job = Job.of(Hooks(**{event: settings.values[f"hooks.{event}"] for event in PROGRAMS}))
-            hooks = step.edit.apply(job, Rules.ONE_START).hooks()
-            flag = step.edit.flag_of(step.field)
+            flag = edit.flag_of(step.field)
             place = "hooks.check" if step.field == "leader_check" else key
             # In "hooks.leader.mode", the part is "leader" and the setting is "mode". The part "*" means all scripts.
             part, _, setting = place.removeprefix("hooks.").partition(".")
@@ -121,10 +135,13 @@ class Additions(NamedTuple):
                     fix += ". To give a oneshot more time without a check, set hooks.leader.timeout_ms"
                 settings.mistakes.append(f"{flag}: there is no {missing}; {fix}")
             for each in affected_parts:
-                settings.values[f"hooks.{each}"] = getattr(hooks, each)
                 settings.origins[place.replace("*", each)] = flag
-            if isinstance(step.value, TypedLine):
-                settings.origins[f"{place}.cwd"] = flag
+            if not setting and part in edit.new_scripts:
+                # The flag of a script is also the origin of its directory, and of what it resets or takes from the job.
+                new = job.scripts[part]
+                old = settings_in(before.scripts.get(part, type(new)()))
+                changed = [name for name, value in settings_in(new).items() if value != old[name]]
+                settings.origins |= {f"{place}.{name}": flag for name in ("cwd", *changed)}
 
     def put_defaults(self, settings: Settings) -> None:
         """Set the options that still have no value."""

@@ -186,19 +186,10 @@ def _hooks(settings: Settings) -> Iterator[str]:
     value = settings.values
     at = settings.sources
     leader = value["hooks.leader"]
-    check = value["hooks.check"]
     if isinstance(leader, HookProgram) and leader.on_success == "restart" and leader.mode not in (None, "service"):
         yield (
             f"{at['hooks.leader']}: hooks.leader: on_success: restart is for a service, and the mode is {leader.mode};"
             " use --leader-mode service, or --on-success fail"
-        )
-    if check is not None and check.timeout_ms >= check.interval_ms:
-        key = "timeout_ms" if "hooks.check.timeout_ms" in at else "interval_ms"
-        place = at.get(f"hooks.check.{key}", at["hooks.check"])
-        yield (
-            f"{place}: hooks.check.timeout_ms: {check.timeout_ms} must be"
-            f" below hooks.check.interval_ms, {check.interval_ms}, or two runs would overlap; lower it or raise the"
-            " other"
         )
     yield_after = value[_YIELD]
     heartbeat = value[_HEARTBEAT]

@@ -32,6 +32,7 @@ def parse_flags(
     *,
     leader_check: str | None = None,
     start_period_s: float | None = None,
+    check_timeout_s: float | None = None,
     grace_s: float | None = None,
     stop_grace: str | None = None,
     follower_timeout_s: float | None = None,
@@ -68,6 +69,7 @@ def parse_flags(
         leader_check=None if leader_check is None else _check(leader_check, "--leader-check", script_directory),
         env_file=None if env_file is None else _env_file(env_file, shell_directory),
         start_period_s=_seconds(start_period_s, "--start-period", 0),
+        check_timeout_s=_seconds(check_timeout_s, "--check-timeout", 0.001),
         grace_s=_seconds(grace_s, "--grace", 0.001),
         stop_grace_s=None if stop_grace is None else _stop_grace(stop_grace),
         follower_timeout_s=_seconds(follower_timeout_s, "--follower-timeout", 0.001),
@@ -78,6 +80,7 @@ def parse_flags(
         power_off=None if power_off is None else _script(power_off, "--power-off-script", script_directory),
         on_power_off_failure=None if on_power_off_failure is None else _on_power_off_failure(on_power_off_failure),
         cwd=None if cwd is None else Path(script_directory),
+        directory=script_directory or None,
     ).with_implied()
 
 

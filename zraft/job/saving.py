@@ -9,19 +9,20 @@ from pathlib import Path
 
 from zraft import config
 from zraft.config.edit import UnusualLayout
-from zraft.config.job.definition import Job
+from zraft.config.job.definition import Hook, Job, settings_in
 from zraft.config.job.edit import NONE, JobEdit
 from zraft.config.job.hook_list import with_scripts
 from zraft.config.loading import load_file_alone
-from zraft.config.project_paths import LOST
+from zraft.config.project_paths import LOST, FileBase
 from zraft.config.schema import PROGRAMS
-from zraft.config.up_options import Additions, Step, steps_of
+from zraft.config.up_options import Additions, Step, edit_of, steps_of
 from zraft.job.hook_names import hook_name
 
 _NAMES = {
     "grace_s": "grace period in seconds",
     "stop_grace_s": "stop grace in seconds",
     "start_period_s": "start period in seconds",
+    "check_timeout_s": "timeout of the health check in seconds",
     "follower_timeout_s": "timeout of the follower hook in seconds",
     "on_follower_failure": "on_failure of the follower hook",
     "mode": "leader mode",
@@ -48,34 +49,40 @@ def written_in(file: Path, text: str, edit: JobEdit) -> tuple[str, tuple[str, ..
         text = with_scripts(text, before, after, file)
     except UnusualLayout:
         return text, ()  # `unkept` then says that the flags count for this start only.
-    losses = [f"{each} in {file}" for each in _losses(before, after)]
-    return text, (*losses, *_without_variables(before, after))
+    losses = [*_losses(before, after, str(FileBase(file).directory))]
+    if before.leader and after.leader and (reset := _reset_settings(before.leader, after.leader, edit)):
+        losses.append(f"the new leader hook resets {', '.join(reset)}; that is saved")
+    return text, tuple(f"{each} in {file}" for each in losses)
 
 
 def unkept(file: Path, text: str, edit: JobEdit, environment: Mapping[str, str]) -> dict[str, str]:
     """Return a note, by key, for each flag that a later start without flags would not follow.
 
-    That happens if `text` does not have the flag's value, or a variable overrides it. A key that ``-- CMD`` only
-    implies gets an empty note.
+    That happens if `text` does not have the flag's value, or a variable overrides it. A key gets an empty note if
+    ``-- CMD`` only implies it, or if it only keeps a saved value that a new command would reset.
     """
     if not edit.flags:
         return {}
     without_flags = config.load(file, text=text, env=Additions().added_to(environment))
-    notes = {}
-    job = Job.of(without_flags.hooks)
-    # Apply the flags one by one to the job that a start without flags gets. A flag that changes it is not kept.
-    for key, step in steps_of(edit).items():
-        before = job
-        job = step.edit.apply(before)
-        changed = [name for name in Job.__struct_fields__ if getattr(before, name) != getattr(job, name)]
-        if changed and step.field in edit.flags:
-            what, saved_value = _setting(key, step, Job.of(without_flags.hooks), changed[0])
+    saved = Job.of(without_flags.hooks)
+    wanted = edit.apply(saved)
+    # Drop each flag without which this start gets the same job.
+    steps = steps_of(edit)
+    for key in [*steps]:
+        others = {name: step for name, step in steps.items() if name != key}
+        if edit_of(others, edit.directory).apply(saved) == wanted:
+            steps = others
+    notes = dict.fromkeys(steps, "")
+    for key, step in steps.items():
+        part = key.split(".")[1]
+        if part == "*":  # The flag concerns all scripts, so the note is about the first that changes.
+            part = next(event for event, each in wanted.scripts.items() if each != saved.scripts.get(event))
+        what, saved_value = _setting(key, step, saved, part)
+        if step.field in edit.flags and step.text != saved_value:
             why = f"for this start only; {file}"
-            if variable := without_flags.origins.get(f"hooks.{changed[0]}"):
+            if variable := without_flags.origins.get(f"hooks.{part}"):
                 why = f"but without the flag, {variable} beats the file, and"
             notes[key] = f"note: {what}: {step.text}, {why} names {saved_value or NONE}"
-        elif changed:
-            notes[key] = ""
     return notes
 
 
@@ -97,11 +104,12 @@ def _setting(key: str, step: Step, job: Job, part: str) -> tuple[str, str | None
     return _NAMES[step.field], text
 
 
-def _losses(before: Job, after: Job) -> Iterator[str]:
+def _losses(before: Job, after: Job, default_cwd: str) -> Iterator[str]:
     """Yield a note for each saved script or setting that the flags remove or replace.
 
-    A plain path that another script replaces gets no note. The caller appends "in FILE" to each note, which then reads
-    like "follower hook: ./stop.sh is no longer in cluster.yaml".
+    A plain path that another script replaces gets no note. A script without a `cwd` runs in `default_cwd`.
+
+    The caller appends "in FILE" to each note, as in "follower hook: ./stop.sh is no longer in cluster.yaml".
     """
     for event, old in before.scripts.items():
         new = after.scripts.get(event)
@@ -111,19 +119,20 @@ def _losses(before: Job, after: Job) -> Iterator[str]:
             continue
         if old.command and (old.command.arguments or old.floating_ips) and new.argv != old.argv:
             yield f"{hook_name(event)}: {new} replaces {old}"
-        for name, verb in (("cwd", "runs in"), ("env_file", "reads")):
-            was = getattr(old, name)
-            now = getattr(new, name)
+        changes = {"reads": (old.env_file, new.env_file)}
+        if old.command:
+            changes["runs in"] = (old.cwd or default_cwd, new.cwd or default_cwd)
+        for verb, (was, now) in changes.items():
             # A path that begins with LOST leads into a project that cannot be found, so its change is no loss.
             if was not in (None, now) and not was.startswith(LOST):
                 change = f"now {verb} {now} instead of {was}" if now else f"no longer {verb} {was}"
                 yield f"the {hook_name(event)} {change}; that is saved"
 
 
-def _without_variables(before: Job, after: Job) -> Iterator[str]:
-    """Yield a line for each added script that lacks the `env_file` of an earlier one."""
-    scripts = after.scripts
-    shared = next((each.env_file for each in scripts.values() if each.env_file), None)
-    for event, script in scripts.items():
-        if shared and script.env_file is None and event not in before.scripts:
-            yield f"the {hook_name(event)} does not get the variables of {shared}; for that, repeat --script-env-file"
+def _reset_settings(old: Hook, new: Hook, edit: JobEdit) -> list[str]:
+    """Return the settings of the leader hook that return to their defaults, although no flag names them."""
+    named = {key.rpartition(".")[2] for key in steps_of(edit) if key.startswith(("hooks.leader.", "hooks.*."))}
+    defaults = settings_in(Hook())
+    return [
+        name for name in defaults if name not in named and getattr(old, name) != getattr(new, name) == defaults[name]
+    ]

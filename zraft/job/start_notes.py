@@ -8,16 +8,15 @@ through a symbolic link such as ``current``, which a deployment may switch.
 
 import os
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 from zraft.config import Config
-from zraft.config.job.definition import Check, Hook, Job, Mode, settings_in
+from zraft.config.job.definition import Hook, Job, Mode
 from zraft.config.job.edit import JobEdit
 from zraft.config.job.job_record import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.project_record import find_home
-from zraft.config.up_options import steps_of
 from zraft.job import bundled
 from zraft.job.checking.job_shell import programs_named
 from zraft.job.hook_names import hook_name
@@ -25,82 +24,40 @@ from zraft.job.script_env import ScriptEnvironment
 from zraft.job.shell_words import code_files, simple_commands
 from zraft.system.links import is_below
 
-_Script = Hook | Check
 _SYSTEM_LINKS = ("/bin", "/sbin", "/lib", "/lib64", "/etc", "/home", "/opt", "/srv", "/tmp", "/var", "/var/run")  # noqa: S108
 """Directories that are links on some systems. No deployment switches them."""
 _SYSTEM_TREES = ("/usr/bin", "/usr/sbin", "/usr/lib", "/usr/local/opt", "/opt/homebrew", "/snap", "/run/current-system")
 """Directories whose links belong to a package manager."""
 
 
-def replacements(file: Path, text: str, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> list[str]:
-    """Return notes on saved settings that a new command keeps, and on a program that a new PATH replaces.
+def moved_program(file: Path, text: str, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> list[str]:
+    """Return a note if the PATH that ``-- CMD`` saves leads to another program than the PATH that it replaces.
 
     `text` is the configuration before the flags are saved, and `shell` the current environment.
     """
-    if not edit.flags:
-        return []
-    before = load_file_alone(str(file), text)
-    return [*_kept_settings(before, edit), *_moved_program(before, after, edit, shell)]
-
-
-def _kept_settings(before: Config, edit: JobEdit) -> Iterator[str]:
-    """Yield a note for each script that gets a new command, but keeps settings of the old one."""
-    saved = Job.of(before.hooks)
-    for event, new in edit.apply(saved).scripts.items():
-        old = saved.scripts.get(event)
-        if old is None or old.argv == new.argv or not bundled.is_own(new):
-            continue
-        kept = [_setting_text(new, name) for name in _kept_fields(event, old, new, edit)]
-        if not kept:
-            continue
-        if event == "leader":
-            advice = "zraft job set gives a new program without the old one's mode and signals"
-        else:
-            flag = "--check" if event == "check" else "--follower-script"
-            advice = f"to start afresh, first run zraft job set {flag} none"
-        yield f"the {hook_name(event)} keeps {', '.join(kept)} from {before.path}; {advice}"
-
-
-def _kept_fields(event: str, old: _Script, new: _Script, edit: JobEdit) -> Iterator[str]:
-    """Yield the fields of a new script that come neither from a flag nor from a default."""
-    default = type(new)()
-    for name in settings_in(new):
-        is_implied = name == "only_leader" or (name == "cwd" and new.line is not None)
-        is_given = is_implied or f"hooks.{event}.{name}" in steps_of(edit) or f"hooks.*.{name}" in steps_of(edit)
-        value = getattr(new, name)
-        if not is_given and value == getattr(old, name) and value != getattr(default, name):
-            yield name
-
-
-def _setting_text(script: _Script, name: str) -> str:
-    if name == "env":  # Its values may be secrets.
-        return f"env: {' '.join(script.env)}"
-    value = getattr(script, name)
-    return f"{name}: {'true' if value is True else value}"
-
-
-def _moved_program(before: Config, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> Iterator[str]:
-    """Yield a note if the PATH that ``-- CMD`` saves leads to another program than the PATH that it replaces."""
     job = edit.job_line
     leader = after.hooks.program("leader")
     if job is None or leader is None:
-        return
+        return []
+    before = load_file_alone(str(file), text)
     try:
         saved_path = JobRecord.of(before).path
     except ValueError:  # The record is damaged, and this very command replaces it.
-        return
+        return []
     # The first word of the first command.
     name = next(iter(next(simple_commands(job.line)).words), None)
     if saved_path is None or not name or "/" in name or "PATH" in ScriptEnvironment.of(leader, after).env:
-        return
+        return []
     old = programs_named(name, saved_path, job.cwd)
     new = programs_named(name, shell.get("PATH", os.defpath), job.cwd)
     # Compare the directories, since the python of each virtual environment is a link to the same program.
-    if old and new and not os.path.samefile(os.path.dirname(old[0]), os.path.dirname(new[0])):
-        yield (
-            f"the job now runs {new[0]} instead of {old[0]}, since this shell's PATH replaces the saved one; to go"
-            " back, activate that environment, and run zraft job set -- CMD"
-        )
+    if not old or not new or os.path.samefile(os.path.dirname(old[0]), os.path.dirname(new[0])):
+        return []
+    note = (
+        f"the job now runs {new[0]} instead of {old[0]}, since this shell's PATH replaces the saved one; to go"
+        " back, activate that environment, and run zraft job set -- CMD"
+    )
+    return [note]
 
 
 def different_directories(settings: Config) -> list[str]:

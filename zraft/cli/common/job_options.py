@@ -70,6 +70,14 @@ StartPeriod = Annotated[
         " In oneshot mode, the leader hook may run at least this long.",
     ),
 ]
+CheckTimeout = Annotated[
+    float | None,
+    typer.Option(
+        metavar="SECONDS",
+        parser=durations.seconds(),
+        help="Timeout of the health check. A run that takes longer has failed. Default: 5.",
+    ),
+]
 Grace = Annotated[
     float | None,
     typer.Option(
@@ -150,7 +158,8 @@ Cwd = Annotated[
     str | None,
     typer.Option(
         metavar="DIR",
-        help="Directory in which the job and the hooks are found and run."
+        help="Directory in which the job and the hooks are found and run. Default: the current one; a hook or check"
+        " that you add later runs in that of the job."
         " A symbolic link such as current is saved as the link, not as its target.",
     ),
 ]
@@ -166,6 +175,7 @@ class JobFlags(NamedTuple):
     leader_mode: LeaderMode = None
     check: Check = None
     leader_check: LeaderCheck = None
+    check_timeout: CheckTimeout = None
     start_period: StartPeriod = None
     grace: Grace = None
     stop_grace: StopGrace = None
@@ -188,6 +198,7 @@ class JobFlags(NamedTuple):
             env_file=self.script_env_file,
             check=self.check,
             leader_check=self.leader_check,
+            check_timeout_s=self.check_timeout,
             start_period_s=self.start_period,
             grace_s=self.grace,
             stop_grace=self.stop_grace,

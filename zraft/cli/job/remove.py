@@ -17,8 +17,9 @@ def remove(
 ) -> None:
     """Remove the job from this host.
 
-    This removes the job's command, its leader, follower and stop hooks, its health check, its floating IPs and its stop
-    grace. The change is applied as by zraft job set. The command names the hosts that still have the job.
+    This removes the job's command, its leader, follower and stop hooks, its health check and its floating IPs, and
+    resets its grace periods. The change is applied as by zraft job set. The command names the hosts that still have the
+    job.
 
     Exit code 1: the job is removed, but its service may still be up.
     """
@@ -26,7 +27,7 @@ def remove(
 
     editor = Editor(file_to_change(directory, config_file), directory, dry_run=dry_run, as_json=as_json, force=force)
     # `NONE` is the word "none", with which a flag of `job set` removes a part of the job.
-    edit = JobEdit(leader=NONE, follower=NONE, check=NONE, stop=NONE, stop_grace_s=NONE, power_off=NONE)
+    edit = JobEdit(leader=NONE, follower=NONE, check=NONE, stop=NONE, power_off=NONE, resets_grace=True)
     outcome = editor.change(edit, [NONE])  # The list is that of the floating IPs.
     hosts = {name: each.host for name, each in outcome.others.items() if each is not None and has_job(each)}
     silent = [name for name, each in outcome.others.items() if each is None]

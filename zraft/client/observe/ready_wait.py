@@ -24,7 +24,7 @@ from zraft.job.state.runs import Run, is_holder, newest_summary
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.text import one_line
-from zraft.wire.fitness import fault_of
+from zraft.wire.fitness import CHECK_TIMED_OUT, fault_of
 from zraft.wire.readiness import Readiness
 from zraft.wire.requests import Status
 from zraft.wire.script_lease import RunState, ScriptRun
@@ -121,7 +121,8 @@ def _has_failed_within(run: Run, waited_ms: float) -> bool:
 def _failure_text(run: Run) -> str:
     last_line = f"; the job's last line: {one_line(run.told.output)}" if run.told.output else ""
     advice = f" ({run.told.advice})" if run.told.advice else ""
-    hint = advice if run.state is RunState.FAILED else " (a slow service needs a --start-period)"
+    may_start_slowly = run.state is not RunState.FAILED and CHECK_TIMED_OUT not in run.why_not_ready
+    hint = " (a slow service needs a --start-period)" if may_start_slowly else advice
     if run.told.is_in_daemon_loop:
         hint = " (its runs keep leaving processes, which zraft ends: run the program in the foreground)"
     return f"the job failed on {run.node}: {run.why_not_ready}{hint}{last_line}"

@@ -135,7 +135,7 @@ class Check(Script, frozen=True):
     """The health check. `HookCheck` explains the fields."""
 
     interval_ms: int = 2_000
-    timeout_ms: int = 1_000
+    timeout_ms: int = 5_000
     rise: int = 2
     fall: int = 3
     user: str | None = None

@@ -5,17 +5,23 @@ A *script* is a hook, or the health check. A flag gives it as a path or as a `Ty
 An *event* is the key of a script in the section ``hooks``, such as ``leader`` or ``check``. `JobEdit.apply` first sets
 the floating IPs, then each script, and last the settings that all scripts share. Throughout, `_given` drops the values
 that are None, so that a flag which is not given changes nothing.
+
+All commands follow the same rules, and giving the same flags again changes nothing:
+
+* A new leader hook runs in the directory of the command, and loses the settings that describe the old program.
+* Any other script that is given runs in the directory of the leader hook. If it is added, it gets the job's variables.
+* All other settings stay.
 """
 
 import os
-from enum import Enum, auto
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
-from zraft.config.job.definition import Arguments, Check, Hook, Job, ShellLine, mode_of
+from zraft.config.job.definition import Arguments, Check, Command, Hook, Job, ShellLine, mode_of
+from zraft.config.schema import Hooks
 from zraft.floating_ip.command_line import ON_PATH, Call
 
 NONE: Final = "none"
@@ -24,7 +30,7 @@ JOB = "-- CMD"
 CLEANUP_MS = 5_000
 """The timeout of a follower hook that only removes addresses."""
 _PROGRAM_SETTINGS = ("mode", "on_success", "stop_signal", "sigterm", "inherit_env")
-"""The settings of the leader hook that `Rules.AFRESH` resets for a new command."""
+"""The settings of the leader hook that a new command resets."""
 _MODE_SETTINGS = ("timeout_ms", "on_failure")
 """Those that it also resets if the mode changes."""
 _Script = TypeVar("_Script", Hook, Check)
@@ -40,17 +46,6 @@ class TypedLine(NamedTuple):
 
 
 Given = Path | TypedLine | Literal["none"]
-
-
-class Rules(Enum):
-    """What becomes of the settings that no flag names."""
-
-    ONE_START = auto()
-    """They stay. For flags that are not saved, as beside ``--config``."""
-    KEEP = auto()
-    """They stay, and a new check gets the job's user and variables. For ``cluster up``, ``init`` and ``join``."""
-    AFRESH = auto()
-    """Those that describe the old program are reset, and an added script gets the job's variables. For ``job set``."""
 
 
 class Flag(NamedTuple):
@@ -71,6 +66,7 @@ FLAGS = {
     "leader_check": Flag("--leader-check", "hooks.check.only_leader"),
     "env_file": Flag("--script-env-file", "hooks.*.env_file"),
     "start_period_s": Flag("--start-period", "hooks.check.start_period_ms"),
+    "check_timeout_s": Flag("--check-timeout", "hooks.check.timeout_ms"),
     "grace_s": Flag("--grace", "hooks.grace_ms"),
     "stop_grace_s": Flag("--stop-grace", "hooks.stop_grace_ms"),
     "follower_timeout_s": Flag("--follower-timeout", "hooks.follower.timeout_ms"),
@@ -106,6 +102,11 @@ class JobEdit(msgspec.Struct, frozen=True):
     power_off: Given | None = None
     on_power_off_failure: str | None = None
     on_follower_failure: str | None = None
+    check_timeout_s: float | None = None
+    directory: str | None = None
+    """Where the command was typed. With None, a file that is given runs where the script that it replaces did."""
+    resets_grace: bool = False
+    """Whether both grace periods return to their defaults, as at ``job remove``."""
 
     # What ``-- CMD`` is short for; see `with_implied`.
     implied_mode: str | None = None
@@ -147,71 +148,85 @@ class JobEdit(msgspec.Struct, frozen=True):
         mode = mode_of(Hook(mode=self.mode), is_new_job=True)
         return replace(self, implied_mode=mode, inherit_env=tuple(self.new_scripts))
 
-    def apply(self, job: Job, rules: Rules = Rules.KEEP, directory: str | None = None) -> Job:
-        """Return the job as this edit leaves it. With a `directory`, the scripts that it gives run there."""
+    def apply(self, job: Job) -> Job:
+        """Return the job as this edit leaves it."""
         if self.floating_ips is not None:
             job = _with_ips(job, self.floating_ips) if self.floating_ips else _without_ips(job)
-        leader = self._leader(job, rules, directory)
+        if self.resets_grace:
+            job = replace(job, grace_ms=Hooks().grace_ms, stop_grace_ms=None)
+        leader = self._leader(job)
         if self.floating_ips and leader is not None and leader.command is None:
             leader = replace(leader, mode=str(mode_of(leader, is_new_job=True)))
         job = replace(
             job,
             leader=leader,
-            follower=self._follower(job, leader, rules, directory),
-            check=self._check(job, leader, rules, directory),
+            follower=self._follower(job, leader),
+            check=self._check(job, leader),
             stop=None if self.stop else job.stop,
             stop_grace_ms=self._stop_grace_ms(job),
-            power_off=self._power_off(job, leader, rules, directory),
+            power_off=self._power_off(job, leader),
             on_power_off_failure=self._on_power_off_failure(job),
             **_given(grace_ms=_ms(self.grace_s)),
         )
         return replace(job, **{event: replace(each, **self._shared(event)) for event, each in job.scripts.items()})
 
-    def _leader(self, job: Job, rules: Rules, directory: str | None) -> Hook | None:
+    def _leader(self, job: Job) -> Hook | None:
         """Return the leader hook after this edit. The methods below do the same for the other parts of the job."""
         old = job.leader
-        new = _hook(old, self.leader, rules, directory)
+        new = _hook(old, self.leader)
         if new is None:
             return None
+        is_given = "leader" in self.new_scripts
+        if is_given:
+            new = _reset(self._placed("leader", new, job, None), _PROGRAM_SETTINGS)
         mode = self.mode or self.implied_mode
-        if rules is Rules.AFRESH and "leader" in self.new_scripts:
-            new = _reset(_with_job_environment(new, old, job, None), _PROGRAM_SETTINGS)
-            follower = _hook(job.follower, self.follower, rules, directory)
-            if old is not None and (mode or _mode(new, follower)) != _mode(old, job.follower):
-                new = _reset(new, _MODE_SETTINGS)
         signals = _given(stop_signal=self.stop_signal, sigterm=self.signal_to)
         # The configuration has the mode as plain text, and not as a `Mode`.
-        return replace(new, **_given(mode=mode and str(mode), on_success=self.on_success), **signals)
+        new = replace(new, **_given(mode=mode and str(mode), on_success=self.on_success), **signals)
+        follower = _hook(job.follower, self.follower)
+        if is_given and old is not None and _mode(new, follower) != _mode(old, job.follower):
+            return _reset(new, _MODE_SETTINGS)
+        return new
 
-    def _follower(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Hook | None:
-        new = _hook(job.follower, self.follower, rules, directory)
-        if new is not None and rules is Rules.AFRESH and "follower" in self.new_scripts:
-            new = _with_job_environment(new, job.follower, job, leader)
+    def _follower(self, job: Job, leader: Hook | None) -> Hook | None:
+        new = _hook(job.follower, self.follower)
         if new is None:
             return None
+        new = self._placed("follower", new, job, leader)
         # The default means ``block``. That word is not saved, since the previous release would refuse the file.
         on_failure = Hook().on_failure if self.on_follower_failure == "block" else self.on_follower_failure
         return replace(new, **_given(timeout_ms=_ms(self.follower_timeout_s), on_failure=on_failure))
 
-    def _check(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Check | None:
+    def _check(self, job: Job, leader: Hook | None) -> Check | None:
         given = self.check or self.leader_check
         new = None if given == NONE else job.check
         if isinstance(given, Path | TypedLine):
-            if new is None and leader is not None and rules is not Rules.ONE_START:
-                new = Check(user=leader.user, env=leader.env, env_file=leader.env_file, inherit_env=leader.inherit_env)
-            new = replace(new or Check(), only_leader=self.check is None, floating_ips=None)
-            new = _with_command(new, given, rules, directory)
-            if rules is Rules.AFRESH:
-                new = _with_job_environment(new, job.check, job, leader)
+            if new is None:
+                new = Check() if leader is None else Check(user=leader.user, env=leader.env)
+            new = replace(new, command=_command(given), only_leader=self.check is None, floating_ips=None)
         if new is None:
             return None
-        return replace(new, **_given(start_period_ms=_ms(self.start_period_s)))
+        new = self._placed("check", new, job, leader)
+        return replace(new, **_given(start_period_ms=_ms(self.start_period_s), timeout_ms=_ms(self.check_timeout_s)))
 
-    def _power_off(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Hook | None:
-        new = _hook(job.power_off, self.power_off, rules, directory)
-        if new is not None and rules is Rules.AFRESH and "power_off" in self.new_scripts:
-            return _with_job_environment(new, job.power_off, job, leader)
-        return new
+    def _power_off(self, job: Job, leader: Hook | None) -> Hook | None:
+        new = _hook(job.power_off, self.power_off)
+        return None if new is None else self._placed("power_off", new, job, leader)
+
+    def _placed(self, event: str, script: _Script, job: Job, leader: Hook | None) -> _Script:
+        """Return a script with its directory if this edit gives it, and also with the job's variables if it adds it."""
+        given = self.new_scripts.get(event)
+        if given is None:
+            return script
+        if leader is not None and leader.command is not None:
+            script = replace(script, cwd=leader.cwd)
+        else:
+            script = replace(script, **_given(cwd=given.cwd if isinstance(given, TypedLine) else self.directory))
+        old = job.scripts.get(event)
+        if old is not None and old.command is not None:
+            return script
+        env_file = next((each.env_file for each in job.scripts.values() if each.env_file), None)
+        return replace(script, env_file=env_file, inherit_env=(leader or script).inherit_env)
 
     def _on_power_off_failure(self, job: Job) -> str:
         if self.on_power_off_failure is not None:
@@ -235,7 +250,7 @@ class JobEdit(msgspec.Struct, frozen=True):
         return fields
 
 
-def _hook(old: Hook | None, given: Given | None, rules: Rules, directory: str | None) -> Hook | None:
+def _hook(old: Hook | None, given: Given | None) -> Hook | None:
     """Return a hook with another command, or without its command. Its floating IPs stay."""
     if given is None:
         return old
@@ -247,26 +262,11 @@ def _hook(old: Hook | None, given: Given | None, rules: Rules, directory: str | 
         old = Hook(as_written=str(given) if isinstance(given, Path) else None)
     elif old.command is None and old.timeout_ms == CLEANUP_MS:
         old = replace(old, timeout_ms=None)  # That short timeout was only meant for removing addresses.
-    return _with_command(old, given, rules, directory)
+    return replace(old, command=_command(given))
 
 
-def _with_command(old: _Script, given: Path | TypedLine, rules: Rules, directory: str | None) -> _Script:
-    """Return a script with the given command, and with the directory that belongs to that."""
-    if isinstance(given, TypedLine):
-        return replace(old, command=ShellLine(given.line), cwd=directory or given.cwd)
-    file = os.path.abspath(given)
-    if rules is not Rules.AFRESH and old.command is not None and old.command.program == file:
-        return old  # With its arguments.
-    kept_cwd = None if old.line else old.cwd  # The directory of a line belongs to that line.
-    return replace(old, command=Arguments(file), cwd=directory or kept_cwd)
-
-
-def _with_job_environment(new: _Script, old: _Script | None, job: Job, leader: Hook | None) -> _Script:
-    """Give a script that is added the `env_file` of the others, and the leader's `inherit_env`."""
-    if old is not None and old.command is not None:
-        return new
-    env_file = next((each.env_file for each in job.scripts.values() if each.env_file), None)
-    return replace(new, env_file=env_file, inherit_env=(leader or new).inherit_env)
+def _command(given: Path | TypedLine) -> Command:
+    return ShellLine(given.line) if isinstance(given, TypedLine) else Arguments(os.path.abspath(given))
 
 
 def _with_ips(job: Job, addresses: tuple[str, ...]) -> Job:

@@ -11,6 +11,7 @@ from typing import Any
 from zraft.config.edit import with_value, without
 from zraft.config.job.definition import Check, Hook, Job, settings_in
 from zraft.config.project_paths import FileBase
+from zraft.config.schema import Hooks
 from zraft.config.yaml_reader import read
 
 SHORT_LIMITS = {"grace_ms": 200, "yield_after_ms": 700}
@@ -36,14 +37,14 @@ def with_scripts(text: str, before: Job, after: Job, file: Path) -> str:
         for name, short_ms in SHORT_LIMITS.items():
             if name in _section(text) and getattr(before, name) == short_ms:
                 text = _without_key(text, name)
-    for name in ("grace_ms", "stop_grace_ms"):
+    for name in ("grace_ms", "stop_grace_ms", "on_power_off_failure"):
         value = getattr(after, name)
-        if value != getattr(before, name):
-            text = _without_key(text, name) if value is None else with_value(text, ("hooks", name), value)
-    name = "on_power_off_failure"
-    policy = after.on_power_off_failure
-    if policy != before.on_power_off_failure:
-        text = _without_key(text, name) if policy == "block" else with_value(text, ("hooks", name), policy)
+        if value == getattr(before, name):
+            continue
+        if value != getattr(Hooks(), name):
+            text = with_value(text, ("hooks", name), value)
+        elif name in _section(text):
+            text = _without_key(text, name)
     return text
 
 

@@ -229,10 +229,10 @@ hooks:
   # While that hook fails. block: the job does not start. wait: it starts once the script lease has expired.
   on_power_off_failure: block
   # Health check: exit code 0 means that this node is fit to lead. A path, or a map:
-  #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3, required: false, start_period_ms: 0,
+  #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 5000, rise: 2, fall: 3, required: false, start_period_ms: 0,
   #    only_one: false, only_leader: false, user: NAME, cwd: PATH, env: {}, env_file: PATH, inherit_env: false}
-  # It runs at the node's start and then every `interval_ms`, and fails if it takes longer than `timeout_ms`, which must
-  # be shorter. The node is unfit until the check has passed, and after `fall` failures in a row. After `rise` successes
+  # It runs at the node's start and then every `interval_ms`, but never twice at once. It fails after `timeout_ms`.
+  # The node is unfit until the check has passed, and after `fall` failures in a row. After `rise` successes
   # in a row it is fit again. An unfit node runs the job only if no node is fit; with `required`, never.
   # For `start_period_ms` after the start of the job, failures do not count until a run has passed.
   # With 0, a job that was stopped before its check ever passed gets twice as long at its next try on that node.

@@ -24,6 +24,7 @@ from zraft.job.script_env import with_all_variables
 from zraft.raft.types import NodeId
 from zraft.text import one_line, without_colours
 from zraft.wire.confidential import Confidential
+from zraft.wire.fitness import CHECK_TIMED_OUT
 from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 
 OUTPUT_MAX = 200
@@ -57,7 +58,7 @@ class CheckSettings(msgspec.Struct, frozen=True):
     """The node's environment. The check gets the same variables of it as other hooks."""
     cwd: str
     interval_ms: int
-    """Time from the start of one run to the start of the next."""
+    """Time from the start of one run to the start of the next. That one waits if the last still runs."""
     timeout_ms: int
     """Time limit of a run. A longer run counts as a failure."""
     rise: int
@@ -148,7 +149,7 @@ class CheckResult(NamedTuple):
     passed_after_loss: int = 0
     """A run number: the `CheckContext.lost_run` with which the newest passed run of the check had started."""
     round_ms: int = 0
-    """The check's interval plus its timeout; 0 without a check."""
+    """The longest time until the next run has started and ended; 0 without a check."""
     passed_after_start: float = inf
     """A count: the `CheckContext.job_starts` with which the newest passed run of the check had started."""
 
@@ -306,7 +307,12 @@ class CheckState:
         """When the next run is due, so that `tick` must be called."""
         if self._is_due_after_start:
             return self._now_ms
-        return min(self._due_at, self._probe_at)
+        return min(self._regular_at, self._probe_at)
+
+    @property
+    def _regular_at(self) -> float:
+        """When the next regular run can start: never while the last one still runs."""
+        return inf if self._running and not self._is_probe else self._due_at
 
     @property
     def _is_due_after_start(self) -> bool:
@@ -330,7 +336,7 @@ class CheckState:
             is_only_one=self._settings.is_only_one,
             is_failure_old=self._failures_left > 0,
             passed_after_loss=self._lost_run_at_pass,
-            round_ms=self._settings.interval_ms + self._settings.timeout_ms,
+            round_ms=max(self._settings.interval_ms, self._settings.timeout_ms) + self._settings.timeout_ms,
             passed_after_start=self._job_starts_at_pass,
         )
 
@@ -369,7 +375,7 @@ class CheckState:
         if now_ms < self.deadline:
             return None
         settings = self._settings
-        is_regular = now_ms >= self._due_at or self._is_due_after_start
+        is_regular = now_ms >= self._regular_at or self._is_due_after_start
         if is_regular:
             self._due_at = now_ms + settings.interval_ms
             self._is_probe = False  # A probe that is still running now counts as the regular run.
@@ -450,7 +456,7 @@ class CheckState:
             self._job_starts_at_pass = self._run_context.job_starts
         else:
             self._failures_left -= 1
-            self._last_failure = _failure_text(end)
+            self._last_failure = _failure_text(end, self._settings.timeout_ms)
             self._failed_output = self._output
         if has_passed and (self.fit or changes_fitness):
             self._probe_at = inf
@@ -494,9 +500,9 @@ class CheckState:
         return Recovery.SOON_AFTER_SCRIPT if self._passed_at < self._aftereffect_until else Recovery.BY_ITSELF
 
 
-def _failure_text(end: ScriptExit) -> str:
+def _failure_text(end: ScriptExit, timeout_ms: int) -> str:
     if not end.has_started:
         return end.reason
     if end.reason == ExitReason.TIMEOUT:
-        return "it timed out"
+        return f"{CHECK_TIMED_OUT} after the --check-timeout of {timeout_ms / 1_000:g} s"
     return f"signal {end.signal}" if end.exit_code is None else f"exit code {end.exit_code}"

@@ -20,7 +20,7 @@ from zraft.job.state.standbys import conditions_of
 from zraft.job.state.stop_words import awaited_text, since_text
 from zraft.raft.types import NodeId
 from zraft.text import one_line, spoken
-from zraft.wire.fitness import why_not_fit
+from zraft.wire.fitness import CHECK_TIMED_OUT, why_not_fit
 from zraft.wire.script_lease import LeaseView
 from zraft.wire.voter_count import CUT_OFF
 
@@ -283,6 +283,8 @@ def _why_never_passed(node: NodeId, facts: Facts) -> str:
     """Return the likely cause for a health check that has not passed beside the job."""
     if check_cannot_start(facts.conditions[node]):
         return "That exit code means that the check cannot start one of its programs."
+    if facts.conditions[node].check_failure.startswith(CHECK_TIMED_OUT):
+        return "If the check needs more time, raise --check-timeout (check.timeout_ms)."
     slow = "If the service needs more time to start, raise --start-period (check.start_period_ms)."
     return _daemon_advice(node, facts) or slow
 
