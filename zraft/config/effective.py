@@ -79,7 +79,7 @@ class Report(msgspec.Struct, frozen=True):
     script_lines: tuple[str, ...] = ()
     """The last output of the job's newest run."""
     path_checksum: int | None = None
-    """A checksum of the job's saved PATH when the node started; None if that is unknown."""
+    """A checksum of the job's saved PATH when the node took the job; None if that is unknown."""
     release: str | None = None
     """The name of the directory to which the job's link points; None without a link."""
     debts_at_start: tuple[dict[str, Any], ...] = ()
@@ -126,6 +126,13 @@ def differences(before: Mapping[str, Setting], after: Mapping[str, Setting]) -> 
         is_only_default = old.origin == DEFAULT and new.origin == DEFAULT
         if not old.equals(new) and (is_in_both or not is_only_default):
             yield key, old, new
+
+
+def file_checksum(text: str) -> str:
+    """Return what stands for the text of a configuration in a request to reload it."""
+    from hashlib import sha256  # noqa: PLC0415 - loads OpenSSL, which takes a while
+
+    return sha256(text.encode(errors="surrogateescape")).hexdigest()
 
 
 def describe_change(key: str, old: Setting, new: Setting) -> str:

@@ -13,6 +13,7 @@ from zraft.floating_ip.address import FloatingIp, Interface, own_macs, parse_all
 from zraft.floating_ip.address_error import AddressError
 from zraft.floating_ip.command_line import Call
 from zraft.floating_ip.holder import LINK_DOWN_S
+from zraft.system.descriptors import Bell
 from zraft.system.neighbours import in_use
 
 LOOK_EVERY_S = 1.0
@@ -83,21 +84,31 @@ class LinkJudge:
 
 
 class LinkWatch:
-    """Keeps `sight` up to date as long as the process lives, in a thread, because ``ip`` may block in the kernel."""
+    """Keeps `sight` up to date from `start` until `close`, in a thread, because ``ip`` may block in the kernel."""
 
     def __init__(self, call: Call) -> None:
         self.addresses = call.ips
         self._judge = LinkJudge(call)
         self._probe_at = 0.0
         self.sight = Sight()
+        self._is_closed = threading.Event()
+        self._bell = Bell()
+        self._look()
+
+    def start(self) -> None:
+        """Start the thread."""
         try:
             changes = socket.socket(_AF_NETLINK, socket.SOCK_RAW)
             changes.bind((0, _CHANGES))
         except OSError as error:
             self.sight = Sight(f"cannot watch the interfaces, which needs Linux: {error.strerror}")
             return
-        self._look()
         threading.Thread(target=self._run, args=(changes,), name="link watch", daemon=True).start()
+
+    def close(self) -> None:
+        """Let the thread end. This does not wait for it, since it may hang."""
+        self._is_closed.set()
+        self._bell.ring()
 
     @property
     def state(self) -> tuple[str, bool]:
@@ -105,15 +116,15 @@ class LinkWatch:
         return self.sight.failure, len(self.sight.here) < len(self.addresses)
 
     def _run(self, changes: socket.socket) -> None:
-        while True:
-            time.sleep(LOOK_EVERY_S)
-            if self._judge.failing_since == inf and not self._judge.held:
-                # A standby without a failure sleeps until the kernel reports a change.
-                select.select([changes], [], [])
-            with suppress(OSError):  # No message is left, or some were lost. Their contents do not matter.
-                while changes.recv(1, socket.MSG_DONTWAIT):
-                    pass
-            self._look()
+        with changes:
+            while not self._is_closed.wait(LOOK_EVERY_S):
+                with suppress(OSError):  # No message is left, or some were lost. Their contents do not matter.
+                    while changes.recv(1, socket.MSG_DONTWAIT):
+                        pass
+                self._look()
+                if self._judge.failing_since == inf and not self._judge.held:
+                    # A standby without a failure sleeps until the kernel reports a change.
+                    select.select([changes.fileno(), self._bell.fileno()], [], [])
 
     def _look(self) -> None:
         """Read the interfaces and update `sight`; probe for other hosts with the same addresses if that is due."""

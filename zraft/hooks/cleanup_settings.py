@@ -40,7 +40,9 @@ def new_debt(settings: HookSettings) -> Debt:
     lacks_mode = leader is not None and bool(leader.own_command) and not leader.is_mode_given
     if not (cleaner or is_oneshot or lacks_mode):
         return Debt()
-    return Debt(_checksum(settings, "leader"), cleaner, _checksum(settings, cleaner), is_lasting=is_oneshot)
+    is_optional = settings.has_opted_out and not settings.retries("follower")
+    job, cleanup = _checksum(settings, "leader"), _checksum(settings, cleaner)
+    return Debt(job, cleaner, cleanup, is_lasting=is_oneshot, is_optional=is_optional)
 
 
 def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[str, str]:

@@ -163,7 +163,7 @@ class HookSettings(msgspec.Struct, frozen=True):
     interrupted: bool = False
     """The previous process of this node died while its leader hook may have been running."""
     debts: tuple[Debt, ...] = ()
-    """The runs of the leader hook under earlier processes of this node that no cleanup has undone."""
+    """The runs of the leader hook under earlier processes or settings that no cleanup has undone."""
     start_period_ms: int = 0
     """The start period of the health check."""
     backoff_max_ms: int | None = None
@@ -173,6 +173,8 @@ class HookSettings(msgspec.Struct, frozen=True):
     """Whether the job stays down while the `power_off` hook fails."""
     rebooted_term: Term = 0
     """The leases of this node up to this term ran before the kernel's last boot; 0 if it has had the job since."""
+    job_term: Term = 0
+    """The term in which this node last ran a leader hook, before it had these settings."""
 
     @property
     def has_power_off(self) -> bool:

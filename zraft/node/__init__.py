@@ -2,8 +2,8 @@
 
 * `actor`: the event loop; start there.
 * `requests`: serves the client socket. `release_link` adds the job's release to a status.
-* `hooks`: passes the results of hooks and checks to the replica. `preflight_watch` checks that the job could start, and
-  `job_restart` serves ``zraft job restart``.
+* `hooks`: passes the results of hooks and checks to the replica. `preflight_watch` checks that the job could start.
+  `job_restart` serves ``zraft job restart``, and `job_reload` takes a new job. Both use `background_reads`.
 * `health`: the process's part of the status. `housekeeping` does the periodic work, and `clean_stop` ends the loop.
 * `assembly`: builds all these, with parts from `bootstrap`. `server` runs the process.
 * `first_start`: refuses to start beside members whose release is too old. `boot_record` notices a reboot.

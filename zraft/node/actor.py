@@ -96,6 +96,7 @@ class Actor(msgspec.Struct, frozen=True):
         transport.authenticate(ready)
         self.clients.serve(ready, MESSAGES_PER_TURN_MAX)
         self.scripts.take(reports, now)
+        self.clients.reloads.turn()
 
         # 3. Step: send to peers, write to the disk, apply entries, answer clients, publish events and order hooks.
         replica.turn()
@@ -122,7 +123,7 @@ class Actor(msgspec.Struct, frozen=True):
             self.housekeeping.deadline,
             self.stop.deadline,
             self.scripts.deadline,
-            self.clients.restarts.deadline,
+            self.clients.reads.deadline,
             self.clients.release_link.deadline,
         )
         wait_ms = 0.0 if replica.busy or guard.has_reports else deadline - self.clock.now_ms()

@@ -11,8 +11,8 @@ from loguru import logger
 
 from zraft.config import Config
 from zraft.config import Node as NodeConfig
-from zraft.config.effective import Report
-from zraft.hooks.checking import host_loss as host_losses
+from zraft.config.effective import Report, settings_of
+from zraft.hooks.checking.host_loss import host_loss
 from zraft.hooks.deciding.previous_runs import LOCK
 from zraft.hooks.running.foreign_processes import ForeignProcessWatch
 from zraft.hooks.running.guard_process import GuardProcess
@@ -27,7 +27,7 @@ from zraft.node.disk.digest_child import ForkedDigester
 from zraft.node.disk.disk_thread import DiskThread
 from zraft.node.disk.export_child import ForkedExport
 from zraft.node.health import Health
-from zraft.node.hooks import HostChecks, Scripts, new_scheduler, previous_runs, take_over
+from zraft.node.hooks import CurrentJob, HostChecks, Scripts, new_scheduler, previous_runs, take_over
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.network.connections import Connections
 from zraft.node.reporting import debug_log, log_sinks, service_manager
@@ -136,12 +136,14 @@ def build(
     slow_host = SlowHost(RunQueue(), election.timeout_lower_ms, logger.log)
     times = TurnTimes(clock.now_ms, connections.counters, slow_calls, slow_host)
     checks = HostChecks(config, node)
+    checks.start()
 
     # The replica.
     earlier_runs = previous_runs(config, node, event_file)
     scheduler = new_scheduler(config, node, peers.clients, earlier_runs, recovered.hard_state.term)
     take_over(earlier_runs, scheduler.settings, publisher, guard)
-    host_loss = host_losses.host_loss(scheduler.settings, election.timeout_upper_ms)
+    report = report or Report("", settings_of(msgspec.structs.replace(config, path=""), node))
+    job = CurrentJob(config, checks, host_loss(scheduler.settings, election.timeout_upper_ms), report)
     health = Health(
         config=config,
         connections=connections,
@@ -149,9 +151,8 @@ def build(
         event_file=event_file,
         guard=guard,
         foreign_processes=foreign_processes,
-        checks=checks,
+        job=job,
         times=times,
-        host_loss=host_loss,
         started_at=started_at,
     )
     digester = ForkedDigester()
@@ -177,23 +178,20 @@ def build(
     bootstrap.check_movable(replica.raft, peers.addresses)
 
     # The actor.
-    scripts = Scripts(replica=replica, scheduler=scheduler, checks=checks, publisher=publisher, directory=directory)
-    clients = ClientRequests(
-        config, connections, scripts, storage=storage, event_file=event_file, clock=clock, report=report
-    )
-    is_supervised = report is not None and report.is_supervised
+    scripts = Scripts(replica=replica, scheduler=scheduler, job=job, publisher=publisher, directory=directory)
+    clients = ClientRequests(connections, scripts, guard, storage=storage, event_file=event_file, clock=clock)
     stop = CleanStop(
-        stop_signals(is_supervised=is_supervised),
+        stop_signals(is_supervised=report.is_supervised),
         guard,
         replica,
         publisher=publisher,
         clock=clock,
         patience_ms=election.timeout_upper_ms,
-        scripts_ms=config.hooks.short_stopping_ms,
-        is_supervised=is_supervised,
+        scripts_ms=lambda: job.config.hooks.short_stopping_ms,
+        is_supervised=report.is_supervised,
     )
     housekeeping = Housekeeping(
-        config=config,
+        job=job,
         replica=replica,
         machines=machines,
         connections=connections,

@@ -2,6 +2,7 @@
 
 import math
 import signal
+from collections.abc import Callable
 
 from loguru import logger
 
@@ -35,8 +36,8 @@ def stop_signals(*, is_supervised: bool) -> StopSignals:
 class CleanStop:
     """Stops a node on a signal, or when its guard is gone: transfers leadership first, then lets the loop end.
 
-    Without a guard the job may not run. `patience_ms` is the timeout of the transfer, and `scripts_ms` the longest
-    time that the hooks may take afterwards. A job with a stop grace finishes before the transfer.
+    Without a guard the job may not run. `patience_ms` is the timeout of the transfer, and `scripts_ms` returns the
+    longest time that the hooks may take afterwards. A job with a stop grace finishes before the transfer.
 
     The loop calls `finished` before each turn, which goes through these stages:
 
@@ -55,7 +56,7 @@ class CleanStop:
         publisher: Publisher,
         clock: Clock,
         patience_ms: float,
-        scripts_ms: float = 0,
+        scripts_ms: Callable[[], float] = lambda: 0,
         is_supervised: bool = False,
     ) -> None:
         self.signals = signals
@@ -123,7 +124,7 @@ class CleanStop:
         now_ms = self._clock.now_ms()
         if now_ms >= self._extend_at_ms:
             self._extend_at_ms = now_ms + EXTEND_EVERY_MS
-            service_manager.extend_stop_timeout(self._patience_ms + self._scripts_ms)
+            service_manager.extend_stop_timeout(self._patience_ms + self._scripts_ms())
         return True
 
     def _begin(self, reason: str, *, is_planned: bool) -> None:

@@ -16,7 +16,7 @@ from zraft.hooks.running.guard_process import GuardProcess
 from zraft.keys import fingerprint
 from zraft.node import bootstrap
 from zraft.node.disk.disk_thread import DiskThread
-from zraft.node.hooks import HostChecks
+from zraft.node.hooks import CurrentJob
 from zraft.node.network.connections import Connections
 from zraft.node.reporting import log_sinks
 from zraft.node.reporting.event_file import EventFile
@@ -24,7 +24,6 @@ from zraft.node.reporting.turn_times import TurnTimes
 from zraft.raft.types import FEATURE_LEVEL
 from zraft.wire import names
 from zraft.wire.confidential import Confidential
-from zraft.wire.script_lease import HostLoss
 from zraft.wire.slowness import describe_slowness
 
 STATUS_EVERY_MS = 1_000
@@ -40,10 +39,8 @@ class Health(msgspec.Struct, frozen=True):
     event_file: EventFile
     guard: GuardProcess
     foreign_processes: ForeignProcessWatch
-    checks: HostChecks
+    job: CurrentJob
     times: TurnTimes
-    host_loss: HostLoss | None
-    """How long the job would pause if the host of the leader were lost."""
     started_at: float
 
     def hello(self) -> dict[str, Any]:
@@ -74,7 +71,7 @@ class Health(msgspec.Struct, frozen=True):
         connections = self.connections
         others = (*connections.address_warnings(), self.foreign_processes.warning, *self.times.slow_calls.warnings())
         found = [*connections.faulty_links.warnings, *connections.addressee.warnings(), *filter(None, others)]
-        return found + self.checks.warnings() + self._recording_failures()
+        return found + self.job.checks.warnings() + self._recording_failures()
 
     def _recording_failures(self) -> list[str]:
         """Return why the event file and the log file cannot be written, for those that cannot."""
@@ -82,7 +79,7 @@ class Health(msgspec.Struct, frozen=True):
 
     def check_result(self) -> CheckResult:
         """Return what the health check has found so far."""
-        return self.checks.result()
+        return self.job.checks.result()
 
     def why_slow(self) -> str:
         """Return what has slowed this node lately; empty if nothing has."""
@@ -106,7 +103,7 @@ class Health(msgspec.Struct, frozen=True):
             "healthy": disk_answers and guard_answers and self.times.longest_ms < timeout_ms,
             "uptime_s": round((now - self.started_at) / 1_000, 1),
             "pid": os.getpid(),
-            "host_loss": self.host_loss,
+            "host_loss": self.job.host_loss,
             "sync_ms": round(self.disk.syncs.slowest_ms(now)),
             "guard_pid": self.guard.pid,
             "cut_off_from": self.connections.faulty_links.cut_off_from,
@@ -117,8 +114,8 @@ class Health(msgspec.Struct, frozen=True):
             "mistaken_for": self.connections.addressee.mistaken_for(),
             "host": socket.gethostname(),
             "hosts": self.connections.hosts(),
-            "floating_ips": self.checks.floating_ips(),
-            "has_service": self.checks.job.has_service_behind_ips,
+            "floating_ips": self.job.checks.floating_ips(),
+            "has_service": self.job.checks.job.has_service_behind_ips,
             "unrecorded": self._recording_failures(),
         }
 

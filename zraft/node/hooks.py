@@ -11,9 +11,11 @@ from loguru import logger
 from msgspec.structs import replace
 
 from zraft.config import Config
+from zraft.config.effective import Report
 from zraft.config.job.definition import Job
 from zraft.errors import StorageError
 from zraft.hooks.cleanup_settings import new_debt
+from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.previous_runs import (
     LateReport,
@@ -37,58 +39,65 @@ from zraft.replica.replica import Replica
 from zraft.system.links import left_releases
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.events import Publisher
-from zraft.wire.requests import (
-    FloatingIpView,
-)
+from zraft.wire.fitness import lost_hook_warning
+from zraft.wire.requests import FloatingIpView
 from zraft.wire.script_exit import ExitReason
+from zraft.wire.script_lease import HostLoss
 
 
 def new_scheduler(
     config: Config, node_id: NodeId, endpoints: Mapping[NodeId, str], past: PreviousRuns, term: Term = 0
 ) -> HookScheduler:
-    """Return the scheduler of the hooks, which continues after the runs of earlier processes. `term` is the stored one.
+    """Return the scheduler of the hooks, which continues after the runs of earlier processes.
 
-    Those may have left pending cleanups: a `Debt` is a run of the leader hook that no follower or stop hook has undone
-    yet. If the hooks have changed since, the node may be unable to stop that run's service. It then logs a warning.
-
-    A debt has checksums of the leader hook and of the cleanup hook. Its `links` record where symbolic links such as
-    ``current`` pointed at the start of the run, and so in which *release* (directory of a deployment) it ran. It is
-    *lasting* if the service outlives the hook.
+    `term` is the stored one.
     """
     settings = hook_settings(config, node_id, endpoints)
     if past.unreadable:
         logger.warning(
             "{} records of earlier hook runs cannot be read; assuming that a cleanup is pending", past.unreadable
         )
-    # The debt that a run would create now. Comparing with it shows which hooks have changed.
-    next_debt = new_debt(settings)
-    debts = []
-    warning = ""
-    for debt in past.debts:
-        is_given_up = debt.is_given_up_for(next_debt)
-        # `inherited_by` drops the links exactly if the cleanup hook has changed.
-        has_new_cleanup = not is_given_up and debt.links and not debt.inherited_by(next_debt).links
-        releases_left = left_releases(debt.links) if has_new_cleanup else []
-        if debt.is_lasting and debt.cleaner and is_given_up:
-            warning = "the old service may still be up, since the job has changed before its stop hook succeeded"
-        elif debt.is_lasting and releases_left:
-            warning = (
-                f"the service may still be up in {releases_left[0]!r}, since a changed follower hook follows the link"
-            )
-        # If no link has been switched, the new cleanup hook is in the run's release, and must stay there from now on.
-        debts.append(replace(debt, cleanup=next_debt.cleanup) if has_new_cleanup and not releases_left else debt)
+    debts, missed_release = inherited_debts(past.debts, settings)
     rebooted = rebooted_term(config.data_directory(node_id), term, is_needed=settings.needs_clean_stop)
     rebooted = rebooted if past.term <= rebooted else 0
     scheduler = HookScheduler(
-        replace(settings, interrupted=past.interrupted, debts=tuple(debts), rebooted_term=rebooted)
+        replace(settings, interrupted=past.interrupted, debts=debts, rebooted_term=rebooted, job_term=past.term)
     )
-    if settings.has_opted_out and past.debts and not past.interrupted:
-        # A cleanup has failed, and the hook no longer blocks. Its guard would have released the lease.
-        scheduler.node_condition.assumed_term = past.term
-    if warning:
-        scheduler.cleanups.lost_service = f"{warning}; stop it yourself. This warning ends when the node restarts"
-        logger.warning("{}", scheduler.cleanups.lost_service)
+    warn_of_debts(scheduler, missed_release)
     return scheduler
+
+
+def inherited_debts(earlier: Iterable[Debt], settings: HookSettings) -> tuple[tuple[Debt, ...], str]:
+    """Return the pending cleanups for these settings, and a release that a changed cleanup hook misses, if any.
+
+    A debt's `links` record where symbolic links such as ``current`` pointed at the start of its run, and so in which
+    *release* (directory of a deployment) it ran. A changed hook follows today's links, since it need not exist there.
+    """
+    new = new_debt(settings)
+    debts = []
+    missed_release = ""
+    for debt in earlier:
+        is_inherited = not (debt.is_lost_for(new) or debt.is_given_up_for(new))
+        # `inherited_by` drops the links exactly if the cleanup hook has changed.
+        has_new_cleanup = is_inherited and debt.links and not debt.inherited_by(new).links
+        releases_left = left_releases(debt.links) if has_new_cleanup else []
+        if debt.is_lasting and releases_left:
+            missed_release = releases_left[0]
+        # If no link has been switched, the new cleanup hook is in the run's release, and must stay there from now on.
+        debts.append(replace(debt, cleanup=new.cleanup) if has_new_cleanup and not releases_left else debt)
+    return tuple(debts), missed_release
+
+
+def warn_of_debts(scheduler: HookScheduler, missed_release: str) -> None:
+    """Log the services that the hooks cannot stop, and have the status name a missed release."""
+    if scheduler.cleanups.debts.lost:
+        logger.error("{}", lost_hook_warning(scheduler.settings.node))
+    if missed_release:
+        scheduler.cleanups.missed_release = (
+            f"the service may still be up in {missed_release!r}, since a changed follower hook follows the link;"
+            " stop it yourself. This warning ends when the node restarts, or its job changes"
+        )
+        logger.warning("{}", scheduler.cleanups.missed_release)
 
 
 def previous_runs(config: Config, node_id: NodeId, event_file: EventFile) -> PreviousRuns:
@@ -126,7 +135,8 @@ class HostChecks:
     """Whether this host is fit for the job: by the health check, the preflight check, and its network links.
 
     `checkup` runs the user's health check. `preflight` checks that the job could start here. `links` watches the
-    network interfaces of the floating IPs. Each is None if the configuration does not need it.
+    network interfaces of the floating IPs. Each is None if the configuration does not need it. They have
+    had a first look, and keep watching from `start` until `close`.
     """
 
     _link_state = "", True
@@ -141,6 +151,12 @@ class HostChecks:
         self.preflight = bootstrap.preflight_watch(config)
         self.job_warnings = node_warnings(config, os.environ)
         """What the job lacks on this node, as found at the start or when the files were last read."""
+
+    def start(self) -> None:
+        """Start the threads that watch the host."""
+        for watch in (self.preflight, self.links):
+            if watch is not None:
+                watch.start()
 
     def take_preflight(self) -> bool:
         """Record the result of `preflight`; return whether it is new."""
@@ -192,10 +208,20 @@ class HostChecks:
 
     def close(self) -> None:
         """End the checks."""
-        if self.preflight is not None:
-            self.preflight.close()
-        if self.checkup is not None:
-            self.checkup.close()
+        for each in (self.preflight, self.links, self.checkup):
+            if each is not None:
+                each.close()
+
+
+class CurrentJob(msgspec.Struct):
+    """What a node has derived from ``hooks``, apart from its scheduler. A reload replaces all fields."""
+
+    config: Config
+    checks: HostChecks
+    host_loss: HostLoss | None
+    """How long the job would pause if the host of the leader were lost."""
+    report: Report
+    """The settings that the node reports."""
 
 
 class Scripts(msgspec.Struct):
@@ -203,7 +229,7 @@ class Scripts(msgspec.Struct):
 
     replica: Replica
     scheduler: HookScheduler
-    checks: HostChecks
+    job: CurrentJob
     publisher: Publisher
     directory: Path
     deadline: float = 0.0
@@ -217,13 +243,14 @@ class Scripts(msgspec.Struct):
         """Handle the reports of the guard, and run the checks that are due."""
         for report in reports:
             self.reported(report)
-        checkup = self.checks.checkup
-        links = self.checks.links
+        checks = self.job.checks
+        checkup = checks.checkup
+        links = checks.links
         if checkup is not None and checkup.turn(now, self.scheduler.node_condition.check_context):
             self.replica.placement.fitness_changed()
-        if links is not None and self.checks.take_link_state(links.state):
+        if links is not None and checks.take_link_state(links.state):
             self.replica.placement.fitness_changed()
-        if self.checks.take_preflight():
+        if checks.take_preflight():
             self.replica.placement.fitness_changed()
         self.deadline = math.inf if checkup is None else checkup.deadline
 

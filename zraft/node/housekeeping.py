@@ -5,12 +5,12 @@ from collections.abc import Callable
 import msgspec
 from loguru import logger
 
-from zraft.config import Config
 from zraft.hooks.running.foreign_processes import ForeignProcessWatch
 from zraft.hooks.running.guard_process import GuardProcess
 from zraft.machines.state import Machines
 from zraft.node.clean_stop import CleanStop
 from zraft.node.health import STATUS_EVERY_MS
+from zraft.node.hooks import CurrentJob
 from zraft.node.network.connections import Connections
 from zraft.node.reporting import log_sinks, memory
 from zraft.node.reporting.failure_log import FailureLog
@@ -26,7 +26,7 @@ STATUS_SLACK_MS = 120
 class Housekeeping(msgspec.Struct):
     """Does the periodic work of a node, which no message triggers."""
 
-    config: Config
+    job: CurrentJob
     replica: Replica
     machines: Machines
     connections: Connections
@@ -51,7 +51,7 @@ class Housekeeping(msgspec.Struct):
 
     def turn(self, now: float) -> None:
         """Check the guard, and do the chores that are due."""
-        self.stop.look_after_guard(now, self.config.hooks.kill_margin_ms)
+        self.stop.look_after_guard(now, self.job.config.hooks.kill_margin_ms)
         self.connections.follow_name()
         if now < self._status_at and not self.line_every_s:
             return
@@ -86,7 +86,7 @@ class Housekeeping(msgspec.Struct):
         self.connections.transport.split_brain = self.replica.generations.split_brain()
         self._quota_log.look(self.machines.quota, now)
         self.replica.lease_holder.notices.remind()
-        self.times.start_over(self.config.heartbeat.interval_ms)
+        self.times.start_over(self.job.config.heartbeat.interval_ms)
         # Log what the rate limits have held back.
         self.connections.rejected.log_rest()
         self.failure_log.log_rest()

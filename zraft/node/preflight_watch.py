@@ -31,6 +31,9 @@ class PreflightWatch:
         self._is_closed = False
         self.failure = self._check()
         """What the newest check has found. It stays as it is while the file system does not answer."""
+
+    def start(self) -> None:
+        """Repeat the check until `close`."""
         threading.Thread(target=self._repeat, name="preflight", daemon=True).start()
 
     def follow(self, job: Needs) -> None:

@@ -46,8 +46,7 @@ class ReleaseLink:
     the queued requests once the thread is done or `WAIT_MS_MAX` is over.
     """
 
-    def __init__(self, config: Config) -> None:
-        self._config = config
+    def __init__(self) -> None:
         self._reader: threading.Thread | None = None
         self._until_ms = 0.0
         self._waiting: list[tuple[bytes, StatusRequest]] = []
@@ -56,13 +55,13 @@ class ReleaseLink:
         self.deadline = inf
         """When to call `finished` next."""
 
-    def hold(self, client: bytes, request: StatusRequest, now_ms: float) -> bool:
+    def hold(self, config: Config, client: bytes, request: StatusRequest, now_ms: float) -> bool:
         """Read the link for a request; return False if the request must be answered at once instead."""
-        script = Job.of(self._config.hooks).leader
+        script = Job.of(config.hooks).leader
         if script is None or len(self._waiting) >= _WAITING_MAX:
             return False
         if not self._waiting and not self._is_reading():
-            self._reader = threading.Thread(target=self._read, args=(script,), name="release", daemon=True)
+            self._reader = threading.Thread(target=self._read, args=(script, config.path), name="release", daemon=True)
             try:
                 self._reader.start()
             except RuntimeError:  # At the limit of threads, a node must still tell its status.
@@ -85,5 +84,5 @@ class ReleaseLink:
     def _is_reading(self) -> bool:
         return self._reader is not None and self._reader.is_alive()
 
-    def _read(self, script: Hook) -> None:
-        self.name = release_name(script, self._config.path)
+    def _read(self, script: Hook, config_path: str) -> None:
+        self.name = release_name(script, config_path)

@@ -1,18 +1,20 @@
 """Passes the requests of clients to the replica, and answers those that concern the process itself."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import partial
 from math import inf
 
 import msgspec
 
-from zraft.config import Config
-from zraft.config.effective import Report, settings_of
 from zraft.discovery.twins import Process
+from zraft.hooks.running.guard_process import GuardProcess
 from zraft.job.script_env import env_files
 from zraft.machines.keys import rights
 from zraft.node import job_restart
+from zraft.node.background_reads import READ_MS_MAX, BackgroundReads
 from zraft.node.hooks import Scripts
+from zraft.node.job_reload import JobReloads, NewJob, read_job
+from zraft.node.job_restart import Release
 from zraft.node.network.admission import Admission
 from zraft.node.network.connections import Connections
 from zraft.node.network.joins import Joins
@@ -29,6 +31,7 @@ from zraft.wire.requests import (
     CountersRequest,
     Hello,
     HooksRestart,
+    JobReload,
     JoinRequest,
     LinkFaults,
     Outcome,
@@ -39,39 +42,32 @@ from zraft.wire.requests import (
 
 
 class ClientRequests:
-    """Serves the client socket. `report` has the settings as loaded; None if a program has made the configuration."""
+    """Serves the client socket."""
 
     def __init__(
         self,
-        config: Config,
         connections: Connections,
         scripts: Scripts,
+        guard: GuardProcess,
         *,
         storage: Storage,
         event_file: EventFile,
         clock: Clock,
-        report: Report | None,
     ) -> None:
-        self._config = config
+        self._job = scripts.job
         self._connections = connections
         self._scripts = scripts
         self._storage = storage
         self._event_file = event_file
         self._clock = clock
-        self._report = report
         self._replica = scripts.replica
         self._transport = connections.transport
         self._budget = by_clock(clock.now_ms)
         self._admission = Admission(self._replica.pending.access, self._transport, clock.now_ms)
-        self.restarts = job_restart.ReleaseChecks(config)
-        self._releases = job_restart.Releases(
-            self._replica.placement, scripts.scheduler, scripts.checks, self._update_report
-        )
-        if env_files(config):
-            # The scheduler calls this before the run that follows a failed one.
-            scripts.scheduler.rereading.begin = self._reread
-        self._joins = Joins(config, self._replica.raft, connections.peers.addresses)
-        self.release_link = ReleaseLink(config)
+        self.reads = BackgroundReads()
+        self.reloads = JobReloads(scripts, guard, on_change=self._offer_rereading)
+        self.release_link = ReleaseLink()
+        self._offer_rereading()
 
     def serve(self, ready: Collection[Source], count_max: int) -> None:
         """Take the requests that have arrived, and send the answers that other threads have found."""
@@ -80,8 +76,8 @@ class ClientRequests:
         if self.release_link.deadline < inf:
             for client, asked in self.release_link.finished(self._clock.now_ms()):
                 self._transport.reply(client, self._status_with_settings(asked))
-        if self.restarts.deadline < inf or self.restarts in ready:
-            self.restarts.finish(self._clock.now_ms())
+        if self.reads.deadline < inf or self.reads in ready:
+            self.reads.finish(self._clock.now_ms())
         if self._event_file in ready:
             for client, reply in self._event_file.answers():
                 self._transport.reply(client, reply)
@@ -93,18 +89,18 @@ class ClientRequests:
                 case PastEvents():
                     self._event_file.ask(client, request, with_values=sees_values(key))
                 case JoinRequest():
-                    self._transport.reply(client, self._joins.answer(request, self._clock.now_ms()))
+                    joins = Joins(self._job.config, self._replica.raft, self._connections.peers.addresses)
+                    self._transport.reply(client, joins.answer(request, self._clock.now_ms()))
                 case LinkFaults():
                     self._transport.reply(client, self._connections.faulty_links.apply(request))
                 case HooksRestart():
-                    self.restarts.begin(partial(self._restart_script, client, request), self._clock.now_ms())
+                    self._read_release(partial(self._restart_script, client, request))
+                case JobReload():
+                    self._reload(client, request)
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counters()))
                 case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
-                    has_job = self._scripts.scheduler.settings.has_script
-                    # The reply names the release of the job. `hold` queues the request until a thread has read that.
-                    if not (has_job and self.release_link.hold(client, request, self._clock.now_ms())):
-                        self._transport.reply(client, self._status_with_settings(request))
+                    self._tell_settings(client, request)
                 # A replica that the DNS name does not lead to names itself in this way.
                 case Hello(unlisted=(node, boot_id)) if key is None and self._connections.name_watch is not None:
                     self._connections.name_watch.heard(Process(node, boot_id), self._clock.now_ms())
@@ -112,31 +108,63 @@ class ClientRequests:
                 case _:
                     self._replica.request(client, request, batch, key)
 
-    def _restart_script(self, client: bytes, request: HooksRestart, release: job_restart.Release) -> None:
+    def _reload(self, client: bytes, request: JobReload) -> None:
+        """Read the node's file, and answer whether its job differs, or why that is refused."""
+
+        def accept(new: NewJob) -> None:
+            self._transport.reply(client, Reply(request.id, Outcome.DONE, self.reloads.accept(new)))
+
+        def refuse(why: str) -> None:
+            self._transport.reply(client, Reply(request.id, Outcome.INVALID, message=why))
+
+        read = partial(read_job, self._job.config, self._scripts.scheduler.settings, request.checksum)
+        self.reads.begin(read, accept, refuse, self._clock.now_ms())
+
+    def _read_release(self, then: Callable[[Release], None], limit_ms: int = READ_MS_MAX) -> None:
+        """Read the files of the job in effect, and pass the result to `then`."""
+        config = self._job.config
+
+        def use(release: Release) -> None:
+            then(release if self._job.config is config else Release("the job has changed meanwhile; try again"))
+
+        read = partial(job_restart.read_release, config)
+        self.reads.begin(read, use, lambda why: then(Release(why)), self._clock.now_ms(), limit_ms)
+
+    @property
+    def _releases(self) -> job_restart.Releases:
+        scripts = self._scripts
+        return job_restart.Releases(self._replica.placement, scripts.scheduler, self._job.checks, self._update_report)
+
+    def _restart_script(self, client: bytes, request: HooksRestart, release: Release) -> None:
         self._transport.reply(client, self._releases.answer(request, release))
 
-    def _reread(self) -> None:
-        """Read the job's files again, before the run that follows a failed one."""
-        self.restarts.begin(self._releases.start_run, self._clock.now_ms(), job_restart.REREAD_MS_MAX)
+    def _offer_rereading(self) -> None:
+        """Let the scheduler have each `env_file` read again, before the run that follows a failed one."""
+        if env_files(self._job.config):
+            reread = partial(self._read_release, self._releases.start_run, job_restart.REREAD_MS_MAX)
+            self._scripts.scheduler.rereading.begin = reread
 
-    def _update_report(self, release: job_restart.Release) -> None:
+    def _update_report(self, release: Release) -> None:
         """Put the checksums of a release's `env_file`s into the settings that this node reports."""
-        if self._report is not None:
-            self._report = job_restart.with_current_files(self._report, release)
+        self._job.report = job_restart.with_current_files(self._job.report, release)
+
+    def _tell_settings(self, client: bytes, request: StatusRequest) -> None:
+        """Answer with the settings. They name the release of the job, so `hold` waits until a thread has read that."""
+        has_job = self._scripts.scheduler.settings.has_script
+        if not (has_job and self.release_link.hold(self._job.config, client, request, self._clock.now_ms())):
+            self._transport.reply(client, self._status_with_settings(request))
 
     def _status_with_settings(self, request: StatusRequest) -> Reply:
         """Return the status with this node's settings, and with details about its job."""
         replica = self._replica
-        self._report = self._report or Report(
-            "", settings_of(msgspec.structs.replace(self._config, path=""), self._connections.me.id)
-        )
-        run = self._scripts.scheduler.leader_hook.last
+        scheduler = self._scripts.scheduler
+        run = scheduler.leader_hook.last
         report = msgspec.structs.replace(
-            self._report,
+            self._job.report,
             script_pid=run.pid,
             script_lines=run.last_lines,
-            release=self.release_link.name,
-            debts_at_start=msgspec.to_builtins(self._scripts.scheduler.settings.debts),
+            release=self.release_link.name if scheduler.settings.has_script else None,
+            debts_at_start=msgspec.to_builtins(scheduler.settings.debts),
         )
         status = msgspec.to_builtins(replica.status(request.log, request.until, with_values=True, with_private=True))
         return Reply(request.id, Outcome.DONE, status | {"settings": msgspec.to_builtins(report)}, replica.raft.leader)
@@ -147,7 +175,7 @@ class ClientRequests:
         return self._connections.counters.view(
             unsent=to_peers(unsent),
             dropped=drops(self._connections.rejected.counts, unsent, self._connections.counters.peers.faults),
-            log_bytes=(len(self._storage.segments) + 1) * self._config.storage.segment_bytes,
+            log_bytes=(len(self._storage.segments) + 1) * self._job.config.storage.segment_bytes,
             snapshot_bytes=sum(snapshot.size for snapshot in list(self._storage.snapshots.kept)),
             client_connections=self._transport.client_connections,
         )

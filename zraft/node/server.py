@@ -132,7 +132,7 @@ def _start(node: Node) -> None:
     signals.catch_alone()  # The signal that no other node can take over.
     if actor.stop.is_supervised:
         signals.catch_cluster_stop()
-    for source in (actor.disk, node.event_file, actor.guard, actor.clients.restarts, signals):
+    for source in (actor.disk, node.event_file, actor.guard, actor.clients.reads, signals):
         actor.transport.poller.register(source)
     gc.freeze()  # Recovered objects live long. Without this, collecting them would delay heartbeats.
     gc.enable()
@@ -156,7 +156,7 @@ def _finish(node: Node) -> int:
     now_ms = node.actor.clock.now_ms
     actor.stop.check_guard()
     actor.transport.leave_clients()
-    actor.guard.close(node.config.hooks.short_stopping_ms / 1_000, actor.scripts.reported, signals)
+    actor.guard.close(actor.scripts.job.config.hooks.short_stopping_ms / 1_000, actor.scripts.reported, signals)
     actor.disk.flush_commit()
     until = now_ms() + digest_file.STOP_MS_MAX
     # The next start compares these hashes of the state with what it gets by replaying the log.
@@ -189,6 +189,6 @@ def _close(node: Node) -> None:
     node.actor.guard.close(0, node.actor.scripts.reported)
     if node.actor.guard.died_ms is not None:
         node.actor.scripts.guard_died(node.actor.guard.died_ms)
-    node.actor.scripts.checks.close()
+    node.actor.scripts.job.checks.close()
     with closing(node.storage), closing(node.actor.transport), closing(node.event_file):
         node.actor.disk.close()

@@ -189,6 +189,8 @@ class SimulatedGuard:
                 queue.renew(order["seq"], order["deadline_ms"])
             case "end":
                 queue.end_leader("end")
+            case "forget":
+                queue.leases.forget_cleanups()
             case "finish":
                 queue.finish(order["seq"], order["grace_ms"])
             case "run":

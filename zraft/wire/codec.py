@@ -84,6 +84,7 @@ REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
     57: requests.JobStopQuery,
     58: requests.AssumeStopped,
     59: requests.CleanUp,
+    60: requests.JobReload,
 }
 REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 

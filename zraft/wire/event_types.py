@@ -173,12 +173,14 @@ class JobChange(StrEnum):
     STOPPED = auto()
     STARTED = auto()
     RESTARTED = auto()
+    CHANGED = auto()
+    """The leader takes another job."""
     ASSUMED_STOPPED = auto()
     """The operator has said that the job is down on a node."""
 
 
 class JobEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The leader has committed a stop or a start of the job, or ends its term to restart it."""
+    """The leader has committed a stop or a start of the job, or ends its term to restart or change it."""
 
     what: str
     """A `JobChange`."""

@@ -8,6 +8,8 @@ from zraft.raft.types import NodeId
 
 UNKILLABLE = "a process of the job belongs to another user, and cannot be killed"
 """The one `PowerOffView.failure` that is not that of a hook. The guard sends it."""
+HOOK_GONE = "it is no longer configured"
+"""The failure of a follower hook that was still needed when its node restarted without it."""
 
 
 class HolderState(StrEnum):

@@ -281,6 +281,16 @@ class CleanUp(msgspec.Struct, frozen=True, array_like=True):
     id: int
 
 
+class JobReload(msgspec.Struct, frozen=True, array_like=True):
+    """Asks a node to take the section ``hooks`` of its own file, if that file has this SHA-256.
+
+    The result says whether the job differs. If so, `Condition.is_changing_job` is set until the new one is in effect.
+    """
+
+    id: int
+    checksum: str
+
+
 class HooksRestart(msgspec.Struct, frozen=True, array_like=True):
     """Asks a node to read each `env_file` again. With a term, the leader of that term also restarts the job.
 
@@ -790,6 +800,7 @@ Request = (
     | JobStopRequest
     | AssumeStopped
     | CleanUp
+    | JobReload
     | JobStopQuery
     | HooksRestart
     | CountersRequest

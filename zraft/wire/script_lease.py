@@ -176,6 +176,8 @@ class StopCause(StrEnum):
     FAILBACK = auto()
     """A transfer to a node that has a higher priority, or is better equipped."""
     SHUTDOWN = auto()
+    CHANGE = auto()
+    """The node takes another job."""
 
 
 class StopResult(StrEnum):

@@ -70,6 +70,7 @@ _BY_PLAN: dict[str, Ending] = {
     StopCause.DRAIN: Ending.DRAIN,
     StopCause.FAILBACK: Ending.FAILBACK,
     StopCause.SHUTDOWN: Ending.SHUTDOWN,
+    StopCause.CHANGE: Ending.CHANGED,
 }
 """The ending of a run, by the cause of its planned stop."""
 _WORDS = {
@@ -86,6 +87,7 @@ _WORDS = {
     Ending.FAILBACK: "failback",
     Ending.REMOVED: "{node} was removed",
     Ending.RESTART: "restarted by command",
+    Ending.CHANGED: "job changed by command",
     Ending.STOPPED: "stopped by command",
     Ending.RECYCLED: "exited with 0, to start again",
     Ending.SHUTDOWN: "node {node} was stopped",

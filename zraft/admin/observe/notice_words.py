@@ -62,9 +62,9 @@ class Messages:
 def _is_news(run: JobRun, sight: Sight) -> bool:
     """Return whether to report why a run has ended, although the job has stayed on its node.
 
-    A successful restart is not reported, since it may have happened weeks ago.
+    A successful restart or change is not reported, since it may have happened weeks ago.
     """
-    if run.ending is Ending.RESTART:
+    if run.ending in (Ending.RESTART, Ending.CHANGED):
         return sight.stage is not Stage.WORKS
     return run.ending is not Ending.RECYCLED
 

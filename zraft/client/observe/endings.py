@@ -25,6 +25,8 @@ class Ending(StrEnum):
     FAILBACK = "failback"
     REMOVED = "removed"
     RESTART = "restart"
+    CHANGED = "changed"
+    """The node has taken another job, or none."""
     STOPPED = "stopped"
     RECYCLED = "recycled"
     """The service has exited with 0, to be started again."""

@@ -217,6 +217,8 @@ def _own_clue(each: Decoded) -> _Clue | None:
             clue = _Clue("gave up", at_ms, "job stopped", Ending.STOPPED)
         case JobEvent(what=JobChange.RESTARTED):
             clue = _Clue("gave up", at_ms, "job restarted", Ending.RESTART)
+        case JobEvent(what=JobChange.CHANGED):
+            clue = _Clue("gave up", at_ms, "job changed", Ending.CHANGED)
         case StoppingEvent():
             clue = _Clue("stops", at_ms, f"stopped: {body.reason}", Ending.SHUTDOWN)
         case StartedEvent():

@@ -14,6 +14,7 @@ part              answers                                             with
 `leader_hook`     Is the job ready, and has it failed?                `last_run`: the evidence; `leftovers` and
                                                                       `daemon_loop`: processes that outlive their hook
 `stop_progress`   How far has a planned stop come?
+`retirement`      When may a new job replace this one?
 `node_condition`  Is this node fit to run the job?                    `health_check`; `probation`: an earlier fault
 `rereading`       When do hooks get new values from an `env_file`?
 ================  ==================================================  ================================================

@@ -7,6 +7,9 @@ Then both debts remain, and each needs a cleanup in its own release, the newest 
 
 The debts follow from the `hook` events, so the node's next process finds them by reading those again. Old events are
 deleted, and a cleanup may fail for days. So the events of a cleanup also carry the debts that remain, as ``owed``.
+
+A debt is *lost* if the node has restarted without the hook that undoes it. It then counts as a failed cleanup, until
+that hook is back, or the operator says that the service is down.
 """
 
 from collections.abc import Iterable
@@ -42,9 +45,16 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
     """Where the symbolic links pointed when the run started, as a snapshot of `zraft.system.links`."""
     has_failed: bool = False
     """Whether a cleanup has failed to undo it."""
+    is_optional: bool = False
+    """Whether the follower hook has ``on_failure: ignore``."""
+
+    def is_lost_for(self, new: "Debt") -> bool:
+        """Return whether this debt needs a hook that the configuration of `new` no longer has."""
+        is_needed = self.cleaner == "follower" or (self.cleaner == "stop" and self.is_lasting)
+        return is_needed and not self.is_optional and (not new.cleaner or self.is_given_up_for(new))
 
     def is_given_up_for(self, new: "Debt") -> bool:
-        """Return whether to drop this debt, since both the leader hook and its cleanup hook have been replaced.
+        """Return whether both the leader hook and its cleanup hook have been replaced.
 
         `new` is the debt that a run would create under the current configuration.
         """
@@ -73,10 +83,18 @@ class Debts:
         self._ignores_failures = ignores_failures
         self._recorded = [*earlier]
         """The debts as the last event with ``owed`` has them."""
-        self.owed = [each.inherited_by(new) for each in self._recorded if not each.is_given_up_for(new)]
-        """The current debts, the oldest first."""
+        self.lost = [each for each in self._recorded if each.is_lost_for(new)]
+        """The debts that no present hook can undo."""
+        kept = (each for each in self._recorded if not (each.is_lost_for(new) or each.is_given_up_for(new)))
+        self.owed = [each.inherited_by(new) for each in kept]
+        """The other debts, the oldest first."""
         self._cleanup_links = ""
         """The links that the last cleanup has followed."""
+
+    @property
+    def all(self) -> tuple[Debt, ...]:
+        """The lost and the owed debts."""
+        return (*self.lost, *self.owed)
 
     @property
     def links(self) -> str:
@@ -87,6 +105,7 @@ class Debts:
         """Handle a `hook` event, whether it is new or recorded."""
         if event.owed is not None:  # The event has the whole list, as `for_record` has stored it.
             self.owed = convert(event.owed, list[Debt])
+            self.lost = []
         elif event.event == "leader":
             has_ended = event.state in (HookState.ENDED, HookState.KILLED)
             is_unrecorded = has_ended and not self.owed  # The node died as the hook started.
@@ -112,8 +131,8 @@ class Debts:
             return event
         if not any(each.job for each in (*self._recorded, *self.owed)):  # No run needs a cleanup, or has needed one.
             return event
-        self._recorded = [*self.owed]
-        return replace(event, owed=msgspec.to_builtins(self.owed))
+        self._recorded = [*self.all]
+        return replace(event, owed=msgspec.to_builtins(self._recorded))
 
     def _begin(self, links: str) -> None:
         """Add the debt of a new run. It replaces the earlier ones, except for services started from other releases."""
@@ -123,6 +142,7 @@ class Debts:
         is_lasting = self.new.is_lasting or any(each.is_lasting for each in self.owed)
         debt = replace(self.new, is_lasting=is_lasting, links=links)
         self.owed = [*of_other_releases, debt][-DEBTS_MAX:]
+        self.lost = []
         self._cleanup_links = ""
 
     def _cleanup_ended(self, event: str, *, has_succeeded: bool) -> None:

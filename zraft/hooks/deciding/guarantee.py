@@ -100,6 +100,10 @@ Why the lease is safe:
 13. With a power-off hook, silence ends no wait either: the leader turns the holder's host off. Step 11 applies instead
     to a holder that reports no such hook, and with ``on_power_off_failure: wait`` while the hook fails or hangs. A run
     that was only interrupted is made again. `zraft.replica.job.power_off` says when the hook may run.
+14. A run uses the settings with which its lease was requested, so step 3 holds when the job changes. A leader that has
+    or has requested a lease first gives up its term, as in step 8. The node takes the new settings only when no run is
+    active and no cleanup is pending, or when they repair the failed hook (`retirement`). A node that restarts with a
+    pending cleanup, but without its hook, reports a failure (step 11).
 
 This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
 `tests.explorer` checks the code against this proof, for every order of events within its bounds.

@@ -25,9 +25,6 @@ class LastCleanup:
     """Watches a node's `hook` events, beginning with the `past` ones of its earlier processes."""
 
     def __init__(self, settings: HookSettings, past: Iterable[HookEvent] = ()) -> None:
-        self._cleaners = cleaners_of(settings)
-        self._timeouts_ms = {event: settings.programs[event].timeout_ms or 0 for event in self._cleaners}
-        self._blocks = settings.needs_clean_stop
         self.result: CleanupResult | None = None
         """How the newest cleanup that had a run to undo has ended."""
         self._uncleaned_term: Term = 0
@@ -38,8 +35,17 @@ class LastCleanup:
         """The event of the hook that has timed out; empty once the cleanup of a later run succeeds at its first try."""
         self._has_left_processes = False
         """Whether that hook had exited with 0 in time, and only processes that it left were still running."""
+        self.use(settings)
         for event in past:
             self.observe(event)
+
+    def use(self, settings: HookSettings) -> None:
+        """Watch the cleanup hooks of these settings. The warning about a hook ends with its removal."""
+        self._cleaners = cleaners_of(settings)
+        self._timeouts_ms = {event: settings.programs[event].timeout_ms or 0 for event in self._cleaners}
+        self._blocks = settings.needs_clean_stop
+        if self._timed_out not in self._cleaners:
+            self._timed_out = ""
 
     def observe(self, event: HookEvent) -> None:
         """Handle a `hook` event."""

@@ -18,12 +18,14 @@ from zraft.hooks.deciding.lifecycle import HOLDING, IN_SERVICE, Lifecycle, State
 from zraft.hooks.deciding.ordered_runs import OrderedRuns
 from zraft.hooks.deciding.owed_cleanups import Cleanups
 from zraft.hooks.deciding.probation import Probation
+from zraft.hooks.deciding.retirement import Retirement
 from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.programs import HookSettings
 from zraft.raft.types import NodeId, Term
 from zraft.wire.event_types import HookEvent, TransferEvent
 from zraft.wire.fitness import Condition
 from zraft.wire.job_stop import Cleanup
+from zraft.wire.power_off import HOOK_GONE
 from zraft.wire.readiness import Course, Readiness
 
 SERVED_AFTER_MS = 30_000
@@ -63,8 +65,6 @@ class ConditionTracker:
     """The last result of the health check while this node had the job."""
     _failed_term: Term = 0
     """The term in which this node has given the job up by its own fault; 0 if it has not."""
-    assumed_term: Term = 0
-    """The newest term whose job the operator has declared stopped on this node, or has opted out of waiting for."""
     _served_term: Term = 0
     """The newest term in which the job has served here, and then failed."""
 
@@ -77,14 +77,25 @@ class ConditionTracker:
         cleanups: Cleanups,
         role_hooks: RoleHooks,
         leader_hook: LeaderHook,
+        retirement: Retirement,
     ) -> None:
         self._settings = settings
+        self._has_blocking_hook = settings.needs_clean_stop
         self._life = life
         self._runs = runs
         self._cleanups = cleanups
         self._role_hooks = role_hooks
         self._leader_hook = leader_hook
+        self._retirement = retirement
         self.probation = Probation()
+        self.assumed_term: Term = settings.job_term if cleanups.is_excused else 0
+        """The newest term whose job the operator has declared stopped on this node, or has opted out of waiting for."""
+
+    def continue_after(self, earlier: "ConditionTracker") -> None:
+        """Keep what the tracker of the previous job knows of the host: a slow disk, and leases that are excused."""
+        self.assumed_term = max(self.assumed_term, earlier.excused_term)
+        if earlier.probation.cause == "disk":
+            self.probation.disk_stalled()
 
     def tell_check(self, **fields: Unpack[ContextChanges]) -> None:
         """Change these fields of `check_context`."""
@@ -118,7 +129,7 @@ class ConditionTracker:
             is_unproven=check.is_unproven,
             check_failed_term=self._check_failed_term,
             failed_term=self._failed_term if self.probation.cause else 0,
-            follower_failure=retries["follower"].failure,
+            follower_failure=self._other_failure or retries["follower"].failure,
             leader_changed_failure=self._role_hooks.following.blame(retries["leader_changed"].failure),
             probation=self.probation.cause,
             is_cleanup_stuck=self._is_cleanup_stuck,
@@ -128,16 +139,34 @@ class ConditionTracker:
             has_addresses=self._settings.programs["leader"].addresses is not None if has_script else None,
             is_cleaning=self._runs.is_cleaning or "follower" in self._role_hooks.asked,
             runs_role_hook=runs_role_hook if self._cleanups.has_hook else None,
-            cleanup=self._cleanup() if self._cleanups.has_hook else "",
+            cleanup=self._cleanup() if self._cleanups.has_hook or self._cleanups.debts.lost else "",
             owes_cleanup=self._cleanups.is_owed,
             to_repair=self._cleanups.to_repair,
             lacks_cleanup=self._cleanups.lacks_hook if has_script else None,
             has_power_off=self._settings.has_power_off,
-            needs_clean_stop=self._settings.needs_clean_stop,
+            needs_clean_stop=self.needs_clean_stop,
             excused_term=self.excused_term,
             has_stuck_run=self._runs.stuck in self._runs.active,
             has_unfinished_run=has_script and "leader" in unfinished and not is_holder,
+            is_changing_job=self._retirement.successor is not None,
         )
+
+    @property
+    def needs_clean_stop(self) -> bool:
+        """Whether this node's last job counts as down only after a successful cleanup, or by an excuse."""
+        return self._has_blocking_hook or bool(self._cleanups.debts.lost)
+
+    @property
+    def stop_failure(self) -> str:
+        """Why the last cleanup has not succeeded; empty if it has, or has not ended."""
+        return self._other_failure or self._role_hooks.cleanup_failure
+
+    @property
+    def _other_failure(self) -> str:
+        """The failure of a cleanup that is not the work of the present follower hook."""
+        if self._cleanups.debts.lost:
+            return HOOK_GONE
+        return self._retirement.stop_hook.failure if self._retirement.needs_stop_hook else ""
 
     @property
     def _is_cleanup_stuck(self) -> bool:
@@ -149,7 +178,7 @@ class ConditionTracker:
     @property
     def excused_term(self) -> Term:
         """The newest term whose job is down here even if the follower hook fails. After a reboot, it runs once."""
-        has_awaited_hook = self._settings.needs_clean_stop and self._role_hooks.has_tried_cleanup
+        has_awaited_hook = self._has_blocking_hook and self._role_hooks.has_tried_cleanup
         return max(self.assumed_term, self._settings.rebooted_term if has_awaited_hook else 0)
 
     @property
@@ -159,7 +188,9 @@ class ConditionTracker:
 
     def _cleanup(self) -> Cleanup:
         """Return whether the cleanup after this node's last job is pending, has failed, or is done."""
-        awaits_first_run = self._life.state is State.NEW and self._settings.needs_clean_stop
+        if self._cleanups.debts.lost:
+            return Cleanup.FAILED
+        awaits_first_run = self._life.state is State.NEW and self._has_blocking_hook
         if self._life.is_holder or self._runs.has_any("leader") or awaits_first_run:
             return Cleanup.OWED
         if not self._cleanups.is_owed:  # After a power loss, the node may not know that a cleanup is pending.

@@ -31,8 +31,8 @@ class OrderedRuns:
     The three dictionaries are by run number. `automatic_cleanup` and `failed_cleanup` have one item at most.
     """
 
-    def __init__(self) -> None:
-        self.next_seq = 1
+    def __init__(self, next_seq: int = 1) -> None:
+        self.next_seq = next_seq
         """The number that the next run gets."""
         self.leader_run: int | None = None
         """The number of the newest `leader` run, until its cleanup is ordered."""
@@ -79,11 +79,10 @@ class OrderedRuns:
         self.automatic_cleanup = {order["seq"]: self.active.pop(order["seq"])}
         return order
 
-    def kill(self, *events: str) -> list[ScriptOrder]:
-        """Return the orders that kill the hooks of these events without a grace period."""
-        return [
-            {"kind": "finish", "seq": seq, "grace_ms": 0} for seq, run in self.active.items() if run.event in events
-        ]
+    def kill(self, *events: str, grace_ms: int = 0) -> list[ScriptOrder]:
+        """Return the orders that kill the hooks of these events, by default without a grace period."""
+        numbers = [seq for seq, run in self.active.items() if run.event in events]
+        return [{"kind": "finish", "seq": seq, "grace_ms": grace_ms} for seq in numbers]
 
     def reported(self, seq: int, *, is_last_report: bool) -> OrderedRun | None:
         """Return the run that a report is about; None if it is over."""

@@ -21,14 +21,20 @@ from zraft.wire.script_exit import ScriptExit
 class Cleanups:
     """The runs of the leader hook that no cleanup has undone."""
 
-    lost_service = ""
-    """A warning if a cleanup was pending at the node's start, but the hooks have changed so that none can do it."""
+    missed_release = ""
+    """A warning if a cleanup was pending when its hook changed, and the new hook runs in another release."""
 
     def __init__(self, settings: HookSettings, life: Lifecycle) -> None:
         self._settings = settings
         self._are_of_earlier_boot = settings.needs_clean_stop and settings.rebooted_term > 0
         self._life = life
         self.debts = Debts(new_debt(settings), settings.debts, ignores_failures=not settings.retries("follower"))
+        self.is_excused = settings.has_opted_out and bool(self.debts.owed) and not settings.interrupted
+        """Whether the earlier job counts as down, although its cleanup has not succeeded: the hook no longer blocks."""
+        if self.debts.lost:
+            self.is_excused = settings.rebooted_term > 0  # The host counts as powered off.
+        if self.is_excused:
+            self.debts.lost = []
         self.has_hook = "follower" in cleaners_of(settings)
         """Whether there is a follower hook that does more than the bundled one, or than removing floating IPs."""
 
@@ -40,7 +46,7 @@ class Cleanups:
     @property
     def is_owed(self) -> bool:
         """Whether a cleanup is due that matters: its run has left a service, or the user has a follower hook."""
-        return any(each.is_lasting or self.has_hook for each in self.due)
+        return bool(self.debts.lost) or any(each.is_lasting or self.has_hook for each in self.due)
 
     @property
     def lacks_hook(self) -> bool:

@@ -27,6 +27,11 @@ class RunHistory:
         self._node = node
         self._has_script = has_script
 
+    def job_changed(self, *, has_script: bool) -> None:
+        """Follow another job of this node, or none."""
+        self._has_script = has_script
+        self.heard(self.newest)
+
     def heard(self, summary: RunSummary) -> bool:
         """Merge the summary that another node has sent; return whether it was new to this node."""
         if summary.node == self._node and not self._has_script:  # The user has removed the job since.

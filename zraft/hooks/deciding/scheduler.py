@@ -10,6 +10,7 @@ nor the follower hook.
    what follows. By default the lifecycle asks for a transfer, which `Placement._leave_if_unable` carries out. If the
    follower hook has failed, a later `observe` repeats it, unless that failure is ignored.
 4. **An operator steps in**, with `restart`, `finish`, `stop` or `assume_stopped`.
+5. **The job changes.** `retire` ends the old one, and `change_job` then replaces all parts.
 
 A *cleanup* is the run of the follower hook, or of the stop hook, that undoes a run of the leader hook. It must run in
 the release in which that run has started, so its order carries `links`: where the symbolic links pointed then.
@@ -23,13 +24,16 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from zraft.config.schema import RETRIED_EVENTS
+from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.hook_events import hook_event
+from zraft.hooks.deciding.last_run import ending
 from zraft.hooks.deciding.leader_hook import LeaderHook
 from zraft.hooks.deciding.lifecycle import HOLDING, Finish, Lifecycle, NodeRole, Observed, Restart, State, Stop, role_in
 from zraft.hooks.deciding.node_condition import ConditionTracker
 from zraft.hooks.deciding.ordered_runs import OrderedRun, OrderedRuns
 from zraft.hooks.deciding.owed_cleanups import Cleanups
 from zraft.hooks.deciding.rereading import Rereading
+from zraft.hooks.deciding.retirement import Retirement
 from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.deciding.stop_progress import StopProgress
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
@@ -45,13 +49,17 @@ class HookScheduler:
     """Decides which hook runs when. Its parts are public attributes, which callers query directly."""
 
     def __init__(self, settings: HookSettings) -> None:
-        self.settings = settings
-        """The variables of the hooks can change, so the parts get these settings with each order."""
         self.is_stopping = False
         """Whether the node is stepping down to shut down. The stop hook then runs when its leadership ends."""
+        self._build(settings, OrderedRuns())
+
+    def _build(self, settings: HookSettings, runs: OrderedRuns) -> None:
+        """Create all parts that depend on the job."""
+        self.settings = settings
+        """The variables of the hooks can change, so the parts get these settings with each order."""
         self.life = Lifecycle(settings.restart_policy.backoff_max_ms)
         """The state of the leader hook. In the states `HOLDING`, this node is the *holder* of the script lease."""
-        self.runs = OrderedRuns()
+        self.runs = runs
         """The runs that were ordered and have not ended, by number."""
         self.cleanups = Cleanups(settings, self.life)
         """The cleanups that are still pending."""
@@ -61,6 +69,8 @@ class HookScheduler:
         """What the newest run of the job has done."""
         self.stop_progress = StopProgress(self.life)
         """How far a planned stop has come."""
+        self.retirement = Retirement(settings, self.life, self.runs, self.cleanups)
+        """The new job that waits, if any."""
         self.node_condition = ConditionTracker(
             settings,
             self.life,
@@ -68,7 +78,9 @@ class HookScheduler:
             cleanups=self.cleanups,
             role_hooks=self.role_hooks,
             leader_hook=self.leader_hook,
+            retirement=self.retirement,
         )
+        self._stop_retry_at = math.inf
         self.rereading = Rereading()
         """When the hooks get new values from an `env_file`."""
 
@@ -80,6 +92,8 @@ class HookScheduler:
         if life.is_stopped:
             return []
         self._observe_leader(now)
+        stop_retry_at = self.retirement.stop_hook.due_at
+        self._stop_retry_at = stop_retry_at if stop_retry_at > now_ms else math.inf
         seen = self._observed(now, now_ms)
         orders: list[ScriptOrder] = []
         before = life.state
@@ -90,6 +104,10 @@ class HookScheduler:
         # A retry or a notification runs only if no change of role has ordered a hook.
         if orders or now.paused or life.is_stopped:
             return orders
+        if self.retirement.is_free:
+            return self.retirement.end_needless_runs()
+        if self.retirement.is_stop_hook_due(now_ms):
+            return [self._run_stop_hook("follower", now)]
         retry_or_notification = self.role_hooks.take_due(now, now_ms)
         if retry_or_notification is None:
             return []
@@ -100,7 +118,7 @@ class HookScheduler:
     def deadline(self) -> float:
         """When the backoff of a failed hook ends, so that `observe` must be called; otherwise infinite."""
         leader_retry_at = math.inf if self.life.retry_at is None else self.life.retry_at
-        return math.inf if self.life.is_stopped else min(leader_retry_at, self.role_hooks.retry_at)
+        return math.inf if self.life.is_stopped else min(leader_retry_at, self.role_hooks.retry_at, self._stop_retry_at)
 
     def wants_lease(self, now: NodeRole, now_ms: float) -> bool:
         """Return whether this node should acquire the script lease as soon as it is free.
@@ -169,10 +187,17 @@ class HookScheduler:
         self.node_condition.tell_check(is_restarting=False, leader_run=now.term if leads_without_hook else 0)
         if role == "leader":
             self.role_hooks.forget_leaders()
+        if role == "follower" and previous == "leader" and self.retirement.needs_stop_hook:
+            return [self._run_stop_hook(previous, now)]
         if role in self.settings.programs:
             return [self._run(role, previous, now)]
         # No run replaces the leader hook, so it is ended explicitly.
         return [{"kind": "end"}] if previous == "leader" and "leader" in self.settings.programs else []
+
+    def _run_stop_hook(self, previous: str | None, now: NodeRole) -> RunOrder:
+        """Return the order that undoes the old job as at a shutdown."""
+        self.retirement.stop_hook.ordered(is_retry=True)
+        return self._run("stop", previous, now._replace(reason="shutdown"))
 
     def _continue_service(self, now: NodeRole) -> RunOrder:
         """Return the order of an automatic restart. In a pause the node may follow by now, under the same lease."""
@@ -246,6 +271,8 @@ class HookScheduler:
             has_done_its_work = self.role_hooks.ended(report.seq, run, report.exit, output, now_ms)
             if has_done_its_work:
                 self.node_condition.tell_check(role_run=report.seq)
+        elif run.event == "stop":
+            self.retirement.stop_hook.finished(ending(report.exit) if self.cleanups.to_repair else "", now_ms)
 
     def _with_why_job_ends(self, event: HookEvent, *, is_current: bool) -> HookEvent:
         """Return an event with what explains the end of the job, beyond the guard's report."""
@@ -282,7 +309,7 @@ class HookScheduler:
         if self.life.is_holder or self.life.term > term:
             return None
         self.node_condition.assumed_term = max(self.node_condition.assumed_term, term)
-        if not self.cleanups.debts.owed:
+        if not self.cleanups.debts.all:
             return None
         seq = self.runs.next_seq
         self.runs.next_seq += 1
@@ -338,6 +365,33 @@ class HookScheduler:
             return orders
         retry = self.role_hooks.take_last_retry(now)
         return [] if retry is None else [self.runs.order(self.settings, "follower", retry, self.cleanups.debts.links)]
+
+    # -- the job changes -----------------------------------------------------------------------------------------------
+
+    def retire(self, successor: HookSettings | None) -> None:
+        """Let these settings wait for the end of the present job; None calls a change off."""
+        self.retirement.successor = successor
+        for retry in (*self.role_hooks.retries.values(), self.retirement.stop_hook):
+            retry.hurry()  # An earlier change may have ended a retry, which schedules no other.
+
+    def change_job(self, debts: tuple[Debt, ...], now: NodeRole, now_ms: float) -> list[ScriptOrder]:
+        """Continue with the new job, which begins with `debts`, as at a start; return its first orders."""
+        old, new = self.settings, self.retirement.successor
+        assert new is not None and self.retirement.is_over, "the old job is not over"
+        before, served_term = self.node_condition, self.life.term
+        has_cleaned_up = self.role_hooks.has_tried_cleanup and not (self.role_hooks.cleanup_failure or debts)
+        rebooted_term = 0 if served_term else old.rebooted_term
+        new = replace(new, debts=debts, job_term=served_term or old.job_term, rebooted_term=rebooted_term)
+        self._build(new, OrderedRuns(self.runs.next_seq))
+        self.life.term = served_term  # So the new job needs a later term, with a lease of its own.
+        self.node_condition.continue_after(before)
+        self.life.advance(Observed(now_ms))
+        is_awaited = self.cleanups.debts.owed and (new.needs_clean_stop or new.blocks("stop"))
+        orders: list[ScriptOrder] = [] if is_awaited else [{"kind": "forget"}]
+        if has_cleaned_up and new.programs.get("follower") == old.programs.get("follower"):
+            self.role_hooks.has_tried_cleanup = True
+            return orders
+        return orders + self._enter(State.NEW, now)
 
     # -- the status ----------------------------------------------------------------------------------------------------
 

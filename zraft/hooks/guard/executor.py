@@ -148,6 +148,12 @@ class Executor:
                 self.carry_out()
         self._look_at_survivors()
 
+    def forget_cleanups(self) -> None:
+        """Wait for no cleanup of an earlier job any more."""
+        self._queue.leases.forget_cleanups()
+        self._owed_links = ""
+        self._spares_strays = False
+
     def note_launch(self) -> None:
         """Tell the queue if the active hook has exited with 0. Call this before an order that may end its run."""
         if self.run is not None and self.run.has_launched:

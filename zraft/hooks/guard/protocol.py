@@ -32,8 +32,9 @@ renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to 
 end      no fields: end the leader hook and its lease, and drop a waiting ``leader`` run
 finish   seq, grace_ms: send that ``leader`` run its stop signal, and SIGKILL after `grace_ms`, but leave its lease
          open. Any other end of the run moves SIGKILL forward to the run's own grace period, without a second signal.
-         So does another `finish` whose `grace_ms` is null, which the node sends after a fault. With 0, the node kills
-         a run of any event
+         So does another `finish` whose `grace_ms` is null, which the node sends after a fault. The node also ends
+         runs of other events in this way
+forget   no fields: no cleanup is pending, since the node has changed its job. Closed leases no longer wait for one
 strays   stop_signal, grace_ms, after_cleanup: end what is left of the job of an earlier guard, before the first hook,
          or when the first cleanup has exited
 ping     n
@@ -142,6 +143,12 @@ class EndOrder(TypedDict):
     kind: Literal["end"]
 
 
+class ForgetOrder(TypedDict):
+    """The order ``forget``."""
+
+    kind: Literal["forget"]
+
+
 class FinishOrder(TypedDict):
     """The order ``finish``."""
 
@@ -150,7 +157,7 @@ class FinishOrder(TypedDict):
     grace_ms: int | None
 
 
-ScriptOrder = RunOrder | EndOrder | FinishOrder
+ScriptOrder = RunOrder | EndOrder | ForgetOrder | FinishOrder
 FINISH = "finish"
 """The reason of a planned stop. The lease still applies to such a run, and any other reason replaces this one."""
 
@@ -366,6 +373,7 @@ ORDERS: Kinds = {
     },
     "renew": {"seq": _is_integer, "n": _is_integer, "deadline_ms": _is_integer_or_null, "order": _is_texts},
     "end": {},
+    "forget": {},
     "finish": {"seq": _is_integer, "grace_ms": _is_integer_or_null},
     "strays": {"stop_signal": _is_integer, "grace_ms": _is_integer, "after_cleanup": _is_flag},
     "ping": {"n": _is_integer},

@@ -170,6 +170,13 @@ class GuardLeases:
         self.failed_cleanup = None
         self._set_pending(None)
 
+    def forget_cleanups(self) -> None:
+        """Let the closed leases end without a cleanup, because the node has changed its job."""
+        self.cancel_cleanup()
+        self._uncleaned.clear()
+        self._unstopped.clear()
+        self._was_cut_short = False
+
     # Events of the hooks
 
     def started(self, order: RunOrder) -> None:

@@ -70,7 +70,7 @@ class GuardProcess:
     """
 
     def __init__(self, grace_ms: int, lock: Path, calls: int | None = None) -> None:
-        self._grace_s = grace_ms / 1000
+        self.grace_ms = grace_ms
         self._owed = _OwedCleanup(lock)
         """The run of the follower hook that must still undo the newest run of the job."""
         self._process = _start(lock, calls=calls)
@@ -246,7 +246,7 @@ class GuardProcess:
             # The second `stop` ends all hooks: SIGTERM, grace period, SIGKILL, exit. That needs no node.
             self.tell({"kind": "stop"})
             self._orders.close()
-            self._receive_until_closed(self._grace_s + EXIT_MARGIN_S, deliver, hurry)
+            self._receive_until_closed(self.grace_ms / 1_000 + EXIT_MARGIN_S, deliver, hurry)
         if self.closed is None and hurry is not None and hurry.wanted():
             self.closed = "the guard finishes without its node"
         self._kill("the guard did not stop, and was killed", cleans=False)
@@ -348,6 +348,8 @@ class _OwedCleanup:
             self._settling = {order["afterwards"]["seq"]}
         elif self._order is not None and order.get("event") in CLEANERS:
             self._settling.add(order["seq"])
+        elif order["kind"] == "forget":
+            self._order = None
 
     def reported(self, report: GuardReport) -> None:
         """Note a report of the guard: the end of the cleanup, or the snapshot of links that it must follow."""

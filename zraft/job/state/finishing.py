@@ -14,6 +14,7 @@ _CAUSES: dict[str, str] = {
     StopCause.DRAIN: "a drain",
     StopCause.FAILBACK: "a failback",
     StopCause.SHUTDOWN: "a shutdown",
+    StopCause.CHANGE: "a change of the job",
 }
 
 

@@ -9,7 +9,7 @@ import math
 
 from zraft.raft.types import NodeId
 from zraft.text import spoken
-from zraft.wire.power_off import UNKILLABLE, HolderState, PowerOffView
+from zraft.wire.power_off import HOOK_GONE, UNKILLABLE, HolderState, PowerOffView
 
 LONG_WAIT_MS = 10_000
 """The way out of the wait for a silent host is shown only while more time than this is left."""
@@ -48,6 +48,8 @@ def failed_stop_advice(leader: NodeId, holder: PowerOffView, to_repair: str) -> 
     may_run = f"The service may still run on {holder.node}, so no node starts it."
     if holder.failure == UNKILLABLE:
         return (may_run, wait_text(leader, holder), "End that process yourself.", _way_out(holder.node))
+    if holder.failure == HOOK_GONE:
+        return (may_run, f"Give {holder.node} its old job again, so that its hook can run.", _way_out(holder.node))
     if holder.state == HolderState.SILENT:
         comeback = f"Repair the hook, and start {holder.node} again."
         return (may_run, wait_text(leader, holder), comeback, _way_out(holder.node))

@@ -79,6 +79,7 @@ REQUESTS: dict[type, Rule] = {
     requests.HooksRestart: Rule(ADMIN, "start or restart the leader script"),
     requests.JobStopRequest: Rule(ADMIN, "stop or start the job"),
     requests.AssumeStopped: Rule(ADMIN, "stop or start the job"),
+    requests.JobReload: Rule(ADMIN, "reload the job"),
     requests.CleanUp: Rule(ADMIN, "stop or start the job"),
     requests.JobStopQuery: Rule(ADMIN, "stop or start the job"),
     requests.BackupRequest: Rule(ADMIN, "save a backup"),

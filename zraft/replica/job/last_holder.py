@@ -48,8 +48,6 @@ class LastHolder:
         self._machines = machines
         self._scheduler = scheduler
         self._notices = notices
-        self._has_hook = scheduler.settings.has_power_off
-        self._needs_clean_stop = scheduler.settings.needs_clean_stop
         self._contacts: dict[NodeId, Contact] = {}
         self._doubt = _Doubt()
         self._clean_term: Term = 0
@@ -62,7 +60,8 @@ class LastHolder:
     def follows(self, node: NodeId) -> bool:
         """Return whether the messages of a node matter here. This is asked for each message, so it must be cheap."""
         held = self._machines.lease_state.held
-        return self._has_hook or (held is not None and held.lease.term < self._raft.term and held.lease.node == node)
+        is_last_holder = held is not None and held.lease.term < self._raft.term and held.lease.node == node
+        return is_last_holder or self._scheduler.settings.has_power_off
 
     def heard(self, node: NodeId, term: Term, now: float) -> None:
         """Note a sign of life of a node that has reached `term`."""
@@ -140,7 +139,7 @@ class LastHolder:
         if lease.term in (self._notices.shown, self._clean_term, self.powered_off_term):
             return True
         own = self._scheduler.node_condition
-        is_clean = self._needs_clean_stop and own.is_clean
+        is_clean = own.needs_clean_stop and own.is_clean
         return lease.node == self._raft.id and (is_clean or own.excused_term >= lease.term)
 
     @property
@@ -157,7 +156,8 @@ class LastHolder:
         lease = self.doubted
         if lease is None:
             return -inf
-        return inf if lease.node == self._raft.id and self._needs_clean_stop else self._doubt_of(lease).up_at
+        follows_rule = lease.node == self._raft.id and self._scheduler.node_condition.needs_clean_stop
+        return inf if follows_rule else self._doubt_of(lease).up_at
 
     @property
     def failure(self) -> str:
@@ -166,11 +166,12 @@ class LastHolder:
         if lease is None:
             return ""
         if lease.node == self._raft.id:
-            return self._scheduler.role_hooks.cleanup_failure if self._needs_clean_stop else ""
+            own = self._scheduler.node_condition
+            return own.stop_failure if own.needs_clean_stop else ""
         return self._doubt_of(lease).failure
 
     @property
     def awaited(self) -> ScriptLease | None:
         """The last lease, if this node and its holder have a power-off hook, so that silence ends no wait."""
-        lease = self.doubted if self._has_hook else None
+        lease = self.doubted if self._scheduler.settings.has_power_off else None
         return lease if lease is not None and self.contact(lease.node).has_hook else None

@@ -22,6 +22,7 @@ from collections.abc import Callable
 from math import ceil, inf
 from typing import NamedTuple
 
+from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.guarantee import free_from
 from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.deciding.previous_runs import NO_RUNS, PreviousRuns
@@ -141,7 +142,7 @@ class LeaseHolder:
         event = self._scheduler.reported(report, self._clock.now_ms())
         if event and event.event == "power_off":
             self.power_off.reported(event, self._clock.now_ms())
-        if self._scheduler.settings.needs_clean_stop and not self._scheduler.node_condition.is_clean:
+        if self._scheduler.node_condition.needs_clean_stop and not self._scheduler.node_condition.is_clean:
             return event  # Only a cleanup that has succeeded proves anything (step 10).
         # `CLEANERS` are the hooks that can be a cleanup.
         if self._unbounded_proof is not None and event and event.event in CLEANERS and event.is_over:
@@ -207,7 +208,7 @@ class LeaseHolder:
         `deadline` is then when to call this again, which is at the latest when the guard would end the job.
         """
         self.deadline = inf
-        if self._machines.lease_state.is_stopped:
+        if self._machines.lease_state.is_stopped or self.is_retiring:
             may_start = False
             may_restart = False
         if self.must_end_term and not self._scheduler.life.is_finishing:
@@ -222,7 +223,7 @@ class LeaseHolder:
         self.last_holder.follow_stop()
         if wants_lease:
             self._request_lease(now)
-        if self.power_off.is_enabled:
+        if self._scheduler.settings.has_power_off:
             self._advance_power_off(role, now, wants_lease=wants_lease and self._claim is None)
         self._follow_pause()
         self._restore_deadline(now)
@@ -373,8 +374,14 @@ class LeaseHolder:
 
     @property
     def must_end_term(self) -> bool:
-        """Whether the job is stopped, and this leader has the lease of its term, or has requested it."""
-        return self._machines.lease_state.is_stopped and self._leads and (self.holds_lease or self._claim is not None)
+        """Whether the job is stopped or retires, and this leader has the lease of its term, or has requested it."""
+        if self.is_retiring:  # A node without a leader hook has the leader's role without a lease.
+            return self._has_claim or (self._leads and self._scheduler.life.lease_term == self._raft.term)
+        return self._machines.lease_state.is_stopped and self._has_claim
+
+    @property
+    def _has_claim(self) -> bool:
+        return self._leads and (self.holds_lease or self._claim is not None)
 
     def stopped_from(self) -> float:
         """Return the time from which the stopped job runs nowhere until a start; infinite if time cannot tell."""
@@ -388,6 +395,24 @@ class LeaseHolder:
         if (held is not None and held.unbounded) or self.last_holder.failure:
             return inf
         return self._expires_at(self.last_holder.up_at)
+
+    # -- the change of the job (step 14 of the proof) ------------------------------------------------------------------
+
+    @property
+    def is_retiring(self) -> bool:
+        """Whether the job must end, because another one waits. Nothing changes during a pause."""
+        return self._scheduler.retirement.successor is not None and not self._machines.lease_state.paused
+
+    @property
+    def may_change_job(self) -> bool:
+        """Whether a new job waits, and the old one has left no lease, no run and no pending cleanup."""
+        scheduler = self._scheduler
+        return self.is_retiring and scheduler.retirement.is_over and not (self._has_claim or scheduler.is_stopping)
+
+    def change_job(self, debts: tuple[Debt, ...]) -> None:
+        """Continue with the new job, which takes over the pending cleanups `debts`."""
+        for order in self._scheduler.change_job(debts, self._node_role(may_start=False), self._clock.now_ms()):
+            self._send_order(order)
 
     # -- the guard -----------------------------------------------------------------------------------------------------
 
@@ -410,6 +435,9 @@ class LeaseHolder:
             self._claim = None
         current = self._guard_claim
         self._leader_run = order["seq"]
+        held = self._machines.lease_state.held
+        if held is not None and held.lease.term == current.term:
+            assert held.lease.handover_ms == self._scheduler.settings.handover_ms, "the lease is that of another job"
         if self._machines.lease_state.keeps_script_running(current.term):
             # An automatic restart in a pause, when this node may no longer lead. The new run has the lease as the old
             # one had it. If that has ended meanwhile, the guard skips the run.

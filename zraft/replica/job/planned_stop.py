@@ -41,13 +41,15 @@ class PlannedStop(msgspec.Struct):
 
     @property
     def cause(self) -> StopCause | None:
-        """Why the job must leave this node; None if it may stay."""
+        """Why the job must end on this node; None if it may stay."""
         if self.is_shutting_down:
             return StopCause.SHUTDOWN
         if self.machines.lease_state.is_stopped:
             return StopCause.STOP
         if self.transfer is None:
-            return None
+            # The stop hook must find a daemon alive, as at a shutdown.
+            is_changing = self.lease.is_retiring and not self.scheduler.leader_hook.awaits("stop")
+            return StopCause.CHANGE if is_changing else None
         if self.raft.id in self.raft.policy.excluded:  # These are the drained nodes.
             return StopCause.DRAIN
         return StopCause.TRANSFER if self.transfer.is_requested else StopCause.FAILBACK

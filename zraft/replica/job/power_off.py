@@ -56,7 +56,6 @@ class PowerOff:
         self._scheduler = scheduler
         self._log = log
         self._holder = holder
-        self.is_enabled = scheduler.settings.has_power_off
         self._attempt: _Attempt | None = None
         self._may_go_off_until = -inf
         """Until when the last run may still take effect although its target has been heard, as a queued request can."""

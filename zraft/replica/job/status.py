@@ -17,7 +17,14 @@ from zraft.raft.leader import Leader
 from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.replica.job.placement import Placement
 from zraft.wire.confidential import Confidential
-from zraft.wire.fitness import WOULD_BLOCK, failed_hook_warning, repair_warning, why_not_fit
+from zraft.wire.fitness import (
+    WOULD_BLOCK,
+    failed_hook_warning,
+    lost_hook_warning,
+    old_job_warning,
+    repair_warning,
+    why_not_fit,
+)
 from zraft.wire.power_off import UNKILLABLE, HolderState, PowerOffView
 from zraft.wire.script_lease import LeaseView
 
@@ -81,7 +88,7 @@ class ScriptStatus(msgspec.Struct):
         if left_ms == inf:
             return _Wait(
                 f"proof that the job on {node} (term {held.lease.term}) has ended;"
-                " it has no deadline because scripts were paused."
+                " it has no deadline because hooks were paused."
                 f" Run zraft leader --transfer {node}, once it answers: it does not wait for itself;"
                 f" or zraft job start --assume-stopped {node}, if its host is off"
             )
@@ -96,10 +103,12 @@ class ScriptStatus(msgspec.Struct):
         held = lease_state.held
         left_ms = self.lease.free_from() - now
         is_cleaning = self.scheduler.runs.is_cleaning
+        if self.lease.is_retiring and not (retry_wait or self.placement.condition.to_repair):
+            return "the end of its old job, before it takes the new one"
         if self.lease.holds_lease or lease_state.is_stopped:
             return "zraft job start, since the job is stopped" if lease_state.is_stopped else retry_wait
         if not self.placement.may_start and (unfit := why_not_fit(replace(self.placement.condition, declines=False))):
-            return f"another node that can lead: {unfit}"
+            return f"{'another node that can lead' if self.raft.peers else 'its own repair'}: {unfit}"
         if lease_state.paused:
             return "hooks are paused: zraft hooks resume"
         if self.placement.awaits_check and not is_cleaning:
@@ -144,6 +153,10 @@ class ScriptStatus(msgspec.Struct):
         found = [failed_hook_warning(event, how) for event, how in failures.items() if how]
         if scheduler.role_hooks.cleanup_failure and condition.to_repair:
             found.append(repair_warning(condition.to_repair))
+        if scheduler.cleanups.debts.lost:
+            found.append(lost_hook_warning(self.raft.id))
+        elif condition.is_changing_job and condition.to_repair:
+            found.append(old_job_warning(self.raft.id))
         if condition.needs_clean_stop and condition.follower_failure and not condition.owes_cleanup:
             found.append(WOULD_BLOCK)
         found += [
@@ -162,7 +175,7 @@ class ScriptStatus(msgspec.Struct):
             scheduler.leader_hook.leftovers.warning,
             scheduler.role_hooks.following.warning,
             scheduler.leader_hook.last.warning,
-            scheduler.cleanups.lost_service,
+            scheduler.cleanups.missed_release,
             self.placement.last_cleanup.warning,
         ]
         return [each for each in found if each]

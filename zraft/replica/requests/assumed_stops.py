@@ -35,7 +35,7 @@ def assumed_stop(
 
 def _why_not(node: NodeId, placement: Placement, now: float) -> str:
     """Return why the word about this node is refused; empty if the job waits for it."""
-    awaited = placement.awaited_node(now)
+    awaited = node if placement.is_held_back_by_cleanup(node) else placement.awaited_node(now)
     if awaited is None:
         return "the job waits for no node"
     if awaited != node:
