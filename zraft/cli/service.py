@@ -45,6 +45,7 @@ TimeoutStartSec=600
 User={user}
 WorkingDirectory={directory}
 {environment}ExecStart={command}
+ExecReload={reload}
 SyslogIdentifier={unit}
 Restart=always
 RestartSec=2
@@ -173,7 +174,8 @@ def _unit_variables() -> dict[str, str]:
 def unit_text(config: Config, node: NodeId | None, name: str | None = None) -> str:
     """Return the systemd unit for a listed node, or for a replica found by DNS; or raise `ConfigError`."""
     words = ["node", "run", *([] if node is None else ["--id", node])]
-    return _UNIT.format(**job_fields(config), **_fields(config, node, words, name))
+    reload = _command_line(config, ["job", "reload"])
+    return _UNIT.format(reload=reload, **job_fields(config), **_fields(config, node, words, name))
 
 
 def gateway_unit_text(
@@ -219,7 +221,6 @@ def _fields(config: Config, node: NodeId | None, command: list[str], name: str |
     variables = _unit_variables()
     # Variables may have relative paths, and state machines may lie in the working directory.
     directory = Path.cwd() if variables or config.machines else Path(config.path).parent
-    words = ["-m", "zraft", *command, *(["--config", config.path] if config.path else [])]
     description = f"zraft node {node}" if node else f"zraft node of {_unquoted(config.discovery.dns or '')}"
     return {
         "unit": "zraft" if name is None else f"zraft-{name.removeprefix('zraft-')}",
@@ -227,8 +228,14 @@ def _fields(config: Config, node: NodeId | None, command: list[str], name: str |
         "user": _owner(config.storage.directory, config.security.secret_file),
         "directory": _unquoted(str(directory)),
         "environment": "".join(f"Environment={_quoted(f'{key}={value}')}\n" for key, value in variables.items()),
-        "command": " ".join([_program(sys.executable), *(_quoted(word).replace("$", "$$") for word in words)]),
+        "command": _command_line(config, command),
     }
+
+
+def _command_line(config: Config, command: list[str]) -> str:
+    """Return a zraft command for this configuration, as a unit has it."""
+    words = ["-m", "zraft", *command, *(["--config", config.path] if config.path else [])]
+    return " ".join([_program(sys.executable), *(_quoted(word).replace("$", "$$") for word in words)])
 
 
 def _owner(*paths: str | None) -> str:

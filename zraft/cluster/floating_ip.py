@@ -59,13 +59,22 @@ def obstacle(addresses: Sequence[FloatingIp], of_cluster: Iterable[str] | None) 
     return AddressError(problem, "choose a free address, or remove it there")
 
 
+def missing_capabilities(pid: int) -> list[str]:
+    """Return the `CAPABILITIES` that the hooks of this process would lack; none if it cannot be seen."""
+    status = status_fields(pid)
+    if not status:
+        return []
+    _, effective_uid, *_ = status["Uid"].split()
+    # The programs of a user other than root inherit only the ambient capabilities.
+    capability_bits = int(status.get("CapEff" if effective_uid == "0" else "CapAmb", "0"), 16)
+    return [name for name, bit in CAPABILITIES.items() if not capability_bits >> bit & 1]
+
+
 def _check_rights() -> None:
     """Raise `ConfigError` unless the hooks would have the `CAPABILITIES`."""
-    if not (status := status_fields(os.getpid())):
+    if not status_fields(os.getpid()):
         raise ConfigError("needs Linux with /proc; write your own hooks: zraft help leader-scripts")
-    # The programs of a user other than root inherit only the ambient capabilities.
-    capability_bits = int(status.get("CapAmb" if os.geteuid() else "CapEff", "0"), 16)
-    if missing := [name for name, bit in CAPABILITIES.items() if not capability_bits >> bit & 1]:
+    if missing := missing_capabilities(os.getpid()):
         fix = "run this command as root, with sudo" if os.geteuid() else "in a container, add that with --cap-add"
         raise ConfigError(f"needs {' and '.join(missing)} to add and announce the address; {fix}")
 

@@ -25,8 +25,7 @@ from zraft.admin.observe import drift
 from zraft.client.observe.ready_wait import POLL_S, is_involved
 from zraft.client.transport.status import ask_statuses
 from zraft.cluster.faults import rows_of
-from zraft.cluster.job import old_services
-from zraft.cluster.job.old_services import Fate, OldService
+from zraft.cluster.job.stop_command import stop_advice
 from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
 from zraft.config.effective import Report, settings_of
@@ -150,7 +149,7 @@ def _of_debts(node: NodeId, report: Report, debts: Collection[Debt], term: Term)
             node=node,
             progress=Progress.FAILED if debt.has_failed else Progress.UNFINISHED,
             hook=cleanup_hook(report),
-            advice=old_services.stop_advice(node, report, debt.links, term),
+            advice=stop_advice(node, report, debt.links, term),
         )
         for debt in debts
     ]
@@ -182,14 +181,11 @@ def of_removed_node(node: NodeId, report: Report, status: Status | None) -> list
     return of_running_node(node, report, status)
 
 
-def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> list[PendingCleanup | OldService]:
+def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> list[PendingCleanup]:
     """Return what remains of the runs from before a restart, once the node has retried their cleanup.
 
-    `before` has its settings before the restart. The first of these cases counts:
-
-    1. The new job has other hooks, so the node has given the cleanup up.
-    2. The cleanup is still pending.
-    3. The node runs the job again, although its last cleanup has failed.
+    `before` has its settings before the restart. A cleanup counts if it is still pending, also if its hook is gone, and
+    if the node runs the job again although its last cleanup has failed.
     """
     if status is None or not cleanup_hook(before):
         return [*of_running_node(node, before, None)]
@@ -197,9 +193,6 @@ def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> li
     if not debts:
         return []
     after = convert(status.settings, Report)
-    left = old_services.left_behind({node: before}, {node: after}, after, status.term)
-    if given_up := [each for each in left if each.fate is not Fate.RETRIED]:
-        return [*given_up]
     if pending := of_running_node(node, before, status):
         has_failed = pending[0].progress is Progress.FAILED
         debts = [replace(each, has_failed=each.has_failed or has_failed) for each in debts]
@@ -295,7 +288,7 @@ class CleanupCheck:
         """Return a text for each service left by the nodes that have restarted since, or exited and not come back."""
         return [each.text for each in self._of_restarted_nodes()] if self._reports else []
 
-    def _of_restarted_nodes(self) -> Iterator[PendingCleanup | OldService]:
+    def _of_restarted_nodes(self) -> Iterator[PendingCleanup]:
         for node, row in rows_of(self._settings).items():
             report = self._reports.get(node)
             if report is None or row["pid"] == self._rows[node]["pid"]:

@@ -22,8 +22,6 @@ def restart_all(
     settings: Config,
     timeout_s: float,
     after_each: Callable[[NodeId], None] = lambda node: None,
-    *,
-    names_each: bool = True,
 ) -> Iterator[str | Note]:
     """Restart the nodes, and yield a line for each; raise `Unavailable` at the first that does not come back.
 
@@ -33,7 +31,7 @@ def restart_all(
     log, this raises `ZraftError`, while the other nodes still have the old state. In a cluster on several hosts, the
     next node is on another host, so the last node here is awaited and compared too.
 
-    `after_each` gets each restarted node, before the next one stops. Without `names_each`, a node gets no line.
+    `after_each` gets each restarted node, before the next one stops.
     """
     with ControlClient.of(settings) as control:
         rows = control.ask("status", timeout_s=_ANSWER_S).result["nodes"]
@@ -42,9 +40,7 @@ def restart_all(
         for number, row in enumerate(rows, 1):
             remaining = rows[number:]
             try:
-                reply = ask_to_stop(control, settings, "restart", row["node"], timeout_s)
-                if names_each:
-                    yield reply.message
+                yield ask_to_stop(control, settings, "restart", row["node"], timeout_s).message
                 after_each(row["node"])
                 if remaining and remaining[0]["state"] == "running":
                     _check_node(settings, row["node"], timeout_s)

@@ -65,6 +65,9 @@ class SupervisedCluster(Protocol):
     def reload(self) -> tuple[dict[str, str], list[str]]:
         """Read the file again, before a restart; return the changes by key, and notes."""
 
+    def reload_job(self) -> None:
+        """Read the section ``hooks`` again."""
+
     def now_ms(self) -> float:
         """Return the time of the current turn."""
 
@@ -298,6 +301,13 @@ def _reload(cluster: SupervisedCluster, request: Request) -> Steps:
     return Answer("", {"node": node, "changes": changes, "notes": notes, "stop_ms": cluster.stop_ms})
 
 
+def _reload_job(cluster: SupervisedCluster, request: Request) -> Steps:
+    """Allow the nodes the time that the hooks in the file need at a stop."""
+    yield from ()
+    cluster.reload_job()
+    return Answer("")
+
+
 def _pause(cluster: SupervisedCluster, request: Request) -> Steps:
     node = yield from _running_node(cluster, request)
     if node.state is State.PAUSED:
@@ -398,6 +408,7 @@ COMMANDS: dict[str, Callable[[SupervisedCluster, Request], Steps]] = {
     "start": _start,
     "restart": _restart,
     "reload": _reload,
+    "reload-job": _reload_job,
     "pause": _pause,
     "resume": _resume,
     "which": _which,

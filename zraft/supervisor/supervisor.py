@@ -8,10 +8,12 @@ import math
 import signal
 from collections.abc import Callable, Mapping
 from functools import partial
+from pathlib import Path
 from random import Random
 from threading import Thread
 
 import zmq
+from msgspec.structs import replace
 
 from zraft.admin.observe.findings import Verdict
 from zraft.admin.observe.verdict import ProcessState, judge
@@ -40,7 +42,7 @@ from zraft.supervisor.process import (
     node_command,
     with_own_code,
 )
-from zraft.supervisor.reload import Reload
+from zraft.supervisor.reload import Reload, load_supervised
 from zraft.supervisor.status import StatusPoller, ready_text
 from zraft.system import family
 from zraft.system.clock import boot_ms
@@ -223,6 +225,13 @@ class Supervisor:
         notes = found.check(self._first_config)
         self._apply(found)
         return found.changes, notes
+
+    def reload_job(self) -> None:
+        """Read the section ``hooks`` again, which the nodes are about to take; raise `ConfigError` if it is invalid."""
+        hooks = load_supervised(Path(self.config.path), self.environment).hooks
+        self.set_config(replace(self.config, hooks=hooks))
+        for node in self.nodes.values():  # A node may be stopped while it still has the old job.
+            node.stop_ms = max(node.stop_ms, hooks.short_stopping_ms + STOP_MARGIN_MS)
 
     def _apply(self, found: Reload) -> None:
         for key, change in found.changes.items():

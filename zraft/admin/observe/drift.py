@@ -95,20 +95,15 @@ def _is_edited_env_file(key: str, runs: Setting, wanted: Setting) -> bool:
     return key.endswith(".env_file") and runs.value == wanted.value
 
 
-def restart_advice(report: Report) -> str:
-    """Return how to restart a node of this host."""
-    return "zraft cluster restart" if report.is_supervised else "restart the node"
-
-
 def _describe(key: str, runs: Setting, wanted: Setting, report: Report) -> str:
     """Return the warning for a setting with which a node `runs` while its file has `wanted`, with the fix."""
     if key.endswith(".env_file") and wanted.is_unread_file:
         return f"{key}: {wanted}; repair that file before any restart, since the node does not start without it"
     what = "other variables than the file has" if runs.value == wanted.value else f"{runs}, but the file has {wanted}"
     if not runs.beats_file:
-        fix = restart_advice(report)
-        if _is_edited_env_file(key, runs, wanted):
-            fix += ", or zraft job restart"
+        fix = "zraft cluster restart" if report.is_supervised else "restart the node"
+        if key.startswith("hooks."):
+            fix = "zraft job restart" if _is_edited_env_file(key, runs, wanted) else "zraft job reload"
         return f"{key}: runs with {what}; to apply the file: {fix}"
     again = "zraft cluster down, then zraft cluster up" if report.is_supervised else "start the node"
     return f"{key}: runs with {what}; {runs.origin} beats the file; to apply the file: {again} without it"

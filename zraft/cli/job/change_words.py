@@ -7,18 +7,16 @@ configurations. Its `edit` is what the user has typed, and its `differences` are
 """
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from fnmatch import fnmatch
 from typing import Any
 
 from zraft.cluster.job.change import Change
-from zraft.cluster.note import Note
 from zraft.config import Hooks
 from zraft.config.effective import Report
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import FLAGS
 from zraft.job import bundled
-from zraft.job.checking.start_check import check_hooks, with_bundled
 from zraft.job.checking.summary import FILE_ARGUMENTS, is_hook_file
 from zraft.job.compare import Values, reported_job
 from zraft.job.hook_names import name_in
@@ -98,16 +96,6 @@ def old_grace_notes(change: Change, running: Report) -> Iterator[str]:
         return
     old_s = (old.hooks().planned_grace_ms or old.grace_ms) / 1_000
     yield f"the current run is still stopped with the old grace of {old_s:g} s; --stop-grace applies from the next run"
-
-
-def without_repeated_notes(lines: Iterable[str | Note], change: Change) -> list[str | Note]:
-    """Return the lines of a restart without the warnings that were printed before it.
-
-    The supervisor checks the hooks again. It names each by its key in the file, where `change` names the flag.
-    """
-    _, by_key = check_hooks(with_bundled(change.after))
-    printed = {Note(text) for text in (*change.warnings, *by_key)}
-    return [line for line in lines if line not in printed]
 
 
 def _is_typed(key: str, change: Change) -> bool:

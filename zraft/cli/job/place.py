@@ -62,7 +62,7 @@ def own_file_refusal(file: Path) -> ConfigError:
         return ConfigError(f"this command does not change the cluster of {CHECKOUT}; {how_to_give(file)}")
     return ConfigError(
         f"{file}: this command does not change a file of --config or ZRAFT_CONFIG; edit hooks in it, and run zraft"
-        " cluster restart, or name a run directory with --dir"
+        " job reload, or name a run directory with --dir"
     )
 
 
@@ -74,9 +74,9 @@ def how_to_give(file: str | Path) -> str:
         where = "" if is_default else f" --dir {quote(str(place))}"
         return f"give one with: zraft job set{where} -- CMD"
     if not (_is_checkout(file) and os.path.exists("Procfile")):
-        return "to set the job, edit hooks.leader in the configuration of the nodes, and restart them"
+        return "to set the job, edit hooks.leader in the configuration of the nodes, and run zraft job reload"
     script = _SAMPLE if _runs_sample() else f"hooks.leader in {CHECKOUT}"
-    return f"to set the job, edit {script}, or end the cluster's line in the Procfile with -- CMD; then restart honcho"
+    return f"to set the job, edit {script}, and run zraft job reload"
 
 
 def _runs_sample() -> bool:

@@ -21,7 +21,7 @@ def remove(
     resets its grace periods. The change is applied as by zraft job set. The command names the hosts that still have the
     job.
 
-    Exit code 1: the job is removed, but its service may still be up.
+    Exit code 1: the change is saved, but a node still has the job, so its service may be up.
     """
     from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
 

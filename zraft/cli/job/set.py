@@ -12,7 +12,7 @@ from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
 from zraft.cli.job.restart import Watch
 from zraft.errors import ConfigError
 
-Force = Annotated[bool, typer.Option("--force", help="Restart a node even if the cluster loses quorum meanwhile.")]
+Force = Annotated[bool, typer.Option("--force", help="Save the change even if a node of this host does not answer.")]
 
 
 @with_job_flags
@@ -35,16 +35,16 @@ def set_job(
 ) -> None:
     r"""Give this host a job, or change it.
 
-    The command saves the change, restarts the nodes of this host one by one, and ends with the job's
-    state. If the job is unchanged, no node restarts. Without a supervisor, as under systemd, it prints the command that
-    applies the change. It refuses if a restart would lose quorum, or if fault injection partitioned or froze a node.
+    The command saves the change, has the running nodes of this host take it, and ends with the job's state. No node
+    restarts. If the job runs here, it is stopped by its old settings, and starts again on the same node. If the job is
+    unchanged, nothing happens.
 
     CMD or --leader-script resets the settings of the old program, such as its mode and its stop signal. Other flags
     change only themselves. CMD gets the PATH of this shell, and the other variables of the shell that started the
     cluster.
 
-    Exit code 1: the job is saved, but is not applied or not ready, or the old service may still be up. Exit code 2:
-    nothing was saved.
+    Exit code 1: the job is saved, but a node still has the old one, or the new one is not ready. Exit code 2: nothing
+    was saved.
 
     Examples
     --------

@@ -1,4 +1,4 @@
-"""The edits on this host that ``zraft job restart`` does not apply, since a node reads them only at its start."""
+"""The edits on this host that ``zraft job restart`` does not apply, since they need a reload."""
 
 import os
 
@@ -23,8 +23,7 @@ def edited_samples(config: Config, answers: drift.Answers) -> list[str]:
     found = {}
     for name, report in drift.local_reports(config, answers).items():
         if file := _edited_sample(answers[name], report):
-            fix = drift.restart_advice(report)
-            found[name] = [f"the sample script {file} was edited after the start; to make it the job: {fix}"]
+            found[name] = [f"the sample script {file} was edited after the start; to make it the job: zraft job reload"]
     return _notes(found)
 
 
@@ -35,7 +34,7 @@ def _notes(found: dict[NodeId, list[str]]) -> list[str]:
 def _edited_sample(status: Status | None, report: Report) -> str | None:
     """Return the file of the leader hook if it was the unchanged sample at the node's start, and is no longer."""
     run: list[str] | None = report.settings["hooks.leader.run"].value
-    # `has_script` is False if the node has taken its leader hook for the sample, and None if it is too old to say.
+    # `has_script` is False if the node has taken its leader hook for the sample.
     if status is None or status.has_script is not False or not run:
         return None
     script = Script.parse(run)

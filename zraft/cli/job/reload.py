@@ -1,0 +1,53 @@
+"""``zraft job reload``: applies an edit of the section ``hooks``."""
+
+import json
+from pathlib import Path
+
+from zraft.cli.common.nearby import note_which
+from zraft.cli.common.options import AsJson, ConfigFile
+from zraft.cli.common.streams import print_note, print_wrapped
+from zraft.cli.common.target import client_config
+from zraft.errors import ConfigError
+
+
+def reload(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
+    """Apply an edit of hooks to the nodes of this host.
+
+    Each node reads the section hooks of its own file. If that differs, the old job is stopped, and the new one starts
+    on the same node. No node restarts, so other keys of the file stay as they are. The command waits until the nodes
+    have the new job; zraft job status shows whether it is ready.
+
+    Exit code 1: a node still has the old job. Exit code 2: nothing was changed, for example since the file is invalid.
+    """
+    from zraft.admin.job.kills import Kills  # noqa: PLC0415 - the other commands start faster without these
+    from zraft.client.transport.status import ask_all  # noqa: PLC0415
+    from zraft.cluster.job.reload import Reload  # noqa: PLC0415
+    from zraft.cluster.local_records import LocalRecords  # noqa: PLC0415
+    from zraft.cluster.run_directory import with_recorded_control  # noqa: PLC0415
+    from zraft.config.environment import read_text  # noqa: PLC0415
+
+    settings = with_recorded_control(client_config(config_file, strict=True))
+    note_which(settings, config_file)
+    if not settings.path:
+        raise ConfigError("there is no configuration file to reload; name it with --config")
+    text = read_text(Path(settings.path), "the configuration")
+    nodes = Reload(*ask_all(settings, settings=True))
+    nodes.check()
+    if silent := nodes.silent_nodes():
+        raise ConfigError(f"nothing was changed, since there is no answer from {' '.join(silent)}; see zraft status")
+    if not nodes.reports:
+        raise ConfigError(f"no node runs on this host with {settings.path}; a node reads that file at its start")
+    if lacking := nodes.nodes_without_rights(settings):
+        raise ConfigError(
+            f"{' '.join(lacking)} may not add a floating IP, so nothing was changed. Start the node again as root, or"
+            " with a unit from zraft service unit"
+        )
+    kills = Kills()
+    changed = nodes.request(text)
+    nodes.wait(changed, print_note)
+    for note in kills.recorded(LocalRecords(settings), changed):
+        print_note(note)
+    if as_json:
+        print(json.dumps({"changed": bool(changed), "nodes": changed}))
+    else:
+        print_wrapped(f"Applied on {' '.join(changed)}." if changed else "The job is unchanged.")
