@@ -65,6 +65,17 @@ def test_systemd_reboot_of_the_leader_runs_only_the_stop_script(hosts):
     hosts.boot(leader)
 
 
+def test_systemd_node_takes_another_job_without_a_restart(hosts):
+    leader = hosts.leader()
+    pid = hosts.run(leader, "systemctl show --value -p MainPID zraft")
+    hosts.run(leader, "zraft job set --wait --watch 0 --leader-script 'touch /shared/out/by-set; exec lead'")
+    assert (hosts.leader(), (hosts.box.shared / "out" / "by-set").exists()) == (leader, True)
+    hosts.run(leader, "sed -i s/by-set/by-edit/ .zraft/cluster.yaml; sudo systemctl reload zraft")
+    assert (hosts.leader(), (hosts.box.shared / "out" / "by-edit").exists()) == (leader, True)
+    assert hosts.run(leader, "systemctl show --value -p MainPID zraft") == pid
+    hosts.run(leader, "zraft job set --wait --watch 0 --leader-script /usr/local/bin/lead")
+
+
 def test_systemd_node_alone_after_a_power_cut_is_active_and_warns(hosts):
     for name, process in hosts.running.items():
         hosts.box.run(f"kill -KILL {hosts.first_process(name)}")

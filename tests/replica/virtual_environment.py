@@ -240,6 +240,8 @@ class ListGuard:
             self._queue.take(order, 0)
         elif order["kind"] == "finish":
             self._queue.finish(order["seq"], order["grace_ms"])
+        elif order["kind"] == "forget":
+            self._queue.leases.forget_cleanups()
         else:
             self._queue.end_leader("end")
         self._turn()
@@ -277,7 +279,7 @@ class ListGuard:
                 self.reports += [{"kind": "started", "seq": order["seq"], "pid": 1}] * self.reports_starts
             case Start(order) if not self.cleaning and order["event"] not in self.slow:
                 self._end("exit", int(order["event"] in self.failing))
-            case End(reason, grace_ms) if reason != "finish" or grace_ms == 0:
+            case End(reason, grace_ms) if reason != "finish" or grace_ms == 0 or self.running != "leader":
                 self._end(reason, 0)
             case Skip(seq, reason):
                 self.reports.append({"kind": "skipped", "seq": seq, "reason": reason})

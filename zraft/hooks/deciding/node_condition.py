@@ -139,7 +139,7 @@ class ConditionTracker:
             has_addresses=self._settings.programs["leader"].addresses is not None if has_script else None,
             is_cleaning=self._runs.is_cleaning or "follower" in self._role_hooks.asked,
             runs_role_hook=runs_role_hook if self._cleanups.has_hook else None,
-            cleanup=self._cleanup() if self._cleanups.has_hook or self._cleanups.debts.lost else "",
+            cleanup=self._cleanup() if self._cleanups.has_hook or self._awaits_other_cleanup else "",
             owes_cleanup=self._cleanups.is_owed,
             to_repair=self._cleanups.to_repair,
             lacks_cleanup=self._cleanups.lacks_hook if has_script else None,
@@ -154,7 +154,12 @@ class ConditionTracker:
     @property
     def needs_clean_stop(self) -> bool:
         """Whether this node's last job counts as down only after a successful cleanup, or by an excuse."""
-        return self._has_blocking_hook or bool(self._cleanups.debts.lost)
+        return self._has_blocking_hook or self._awaits_other_cleanup
+
+    @property
+    def _awaits_other_cleanup(self) -> bool:
+        """Whether a cleanup is pending that is not the work of the present follower hook."""
+        return bool(self._cleanups.debts.lost) or self._retirement.awaits_stop_hook
 
     @property
     def stop_failure(self) -> str:
@@ -163,10 +168,10 @@ class ConditionTracker:
 
     @property
     def _other_failure(self) -> str:
-        """The failure of a cleanup that is not the work of the present follower hook."""
+        """The failure of that other cleanup."""
         if self._cleanups.debts.lost:
             return HOOK_GONE
-        return self._retirement.stop_hook.failure if self._retirement.needs_stop_hook else ""
+        return self._retirement.stop_hook.failure if self._retirement.awaits_stop_hook else ""
 
     @property
     def _is_cleanup_stuck(self) -> bool:
@@ -188,8 +193,8 @@ class ConditionTracker:
 
     def _cleanup(self) -> Cleanup:
         """Return whether the cleanup after this node's last job is pending, has failed, or is done."""
-        if self._cleanups.debts.lost:
-            return Cleanup.FAILED
+        if self._awaits_other_cleanup:
+            return Cleanup.FAILED if self._other_failure else Cleanup.OWED
         awaits_first_run = self._life.state is State.NEW and self._has_blocking_hook
         if self._life.is_holder or self._runs.has_any("leader") or awaits_first_run:
             return Cleanup.OWED

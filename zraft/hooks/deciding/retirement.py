@@ -34,11 +34,16 @@ class Retirement:
         """Whether the old job has no follower hook of the user, so that its stop hook must undo it."""
         return self.successor is not None and self._debts.new.cleaner == "stop"
 
+    @property
+    def awaits_stop_hook(self) -> bool:
+        """Whether that hook has yet to succeed."""
+        return self.needs_stop_hook and self._keeps_cleanup
+
     def is_stop_hook_due(self, now_ms: float) -> bool:
         """Return whether to run the stop hook for a job that the node has given up already."""
         is_waiting = self.stop_hook.failure and now_ms < self.stop_hook.due_at
         is_idle = not (self._life.is_holder or self._runs.active)
-        return self.needs_stop_hook and is_idle and self._keeps_cleanup and not is_waiting
+        return self.awaits_stop_hook and is_idle and not is_waiting
 
     @property
     def is_free(self) -> bool:
