@@ -54,7 +54,7 @@ def test_job_changes_on_its_node_while_another_node_is_down(cluster):
     assert job(cluster, "set", "--wait", "--watch", "0", "--leader-check", "true", *command("new"))["restarted"]
     assert (runs(cluster), pids(cluster)) == ([f"old@{node}", f"new@{node}"], before)
     job(cluster, "remove")
-    assert [run["ending"] for run in job(cluster, "history")] == ["changed", "changed"]
+    assert [run["cause"] for run in job(cluster, "history")] == ["changed", "changed"]
     assert len(runs(cluster)) == 2
 
 
