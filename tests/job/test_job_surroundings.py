@@ -59,11 +59,12 @@ def test_reference_that_stays_text_is_named_without_the_value(value, named):
     assert "secret" not in warning
 
 
-def test_file_that_hooks_share_gets_one_warning(tmp_path):
-    (tmp_path / "vars").write_text("APP=shop\nSENDER=$APP\nHIDDEN=${APP}\n")
+def test_file_that_hooks_share_gets_one_warning(tmp_path, monkeypatch):
+    monkeypatch.setenv("OF_SHELL", "x")
+    (tmp_path / "vars").write_text("APP=shop\nSENDER=$APP@$OF_SHELL\nHIDDEN=${APP}\n")
     hook = "{run: /bin/true, env_file: vars, env: {HIDDEN: x}}"
     (warning,) = check_hooks(load(tmp_path, f"hooks: {{leader: {hook}, follower: {hook}}}"))[1]
-    assert "text: $APP in SENDER;" in warning
+    assert "text: $APP in SENDER, $OF_SHELL in SENDER;" in warning
 
 
 @pytest.mark.parametrize(

@@ -21,9 +21,13 @@ _JSON_DEFAULTS = {"leader": None, "follower": None, "check": None, "floating_ips
 def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: AsJson = False) -> None:
     """Print the job that is saved on this host.
 
-    Of its variables, only the names are printed. The cluster need not run; zraft job status shows what runs.
+    The output ends with a zraft job set line that gives another host the same job. Settings without a flag are named
+    before it.
+
+    Of the job's variables, only the names are printed. The cluster need not run; zraft job status shows what runs.
     """
     from zraft.job.saved_job import shown, values_of  # noqa: PLC0415 - the other commands start faster without it
+    from zraft.job.set_line import set_line  # noqa: PLC0415
 
     settings = load_file_alone(str(file_to_read(directory, config_file).absolute()))
     try:
@@ -34,8 +38,10 @@ def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: A
     values = values_of(settings, record) | _variables_in_files(settings)
     if record.variables:
         values["shell_variables"] = [*record.variables]
+    line, without_flag = set_line(settings)
     if as_json:
-        print(json.dumps({"file": settings.path} | _JSON_DEFAULTS | _nested(values), indent=2))
+        copy = {"set_line": line, "without_flag": without_flag}
+        print(json.dumps({"file": settings.path} | _JSON_DEFAULTS | _nested(values) | copy, indent=2))
         return
     leader = Job.of(settings.hooks).leader
     if leader is None or bundled.is_default(leader):
@@ -44,6 +50,14 @@ def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: A
         print_wrapped(f"saved in {settings.path}")
     for key, value in values.items():
         print(f"{key}: {shown(value)}")
+    if without_flag or line:
+        print()
+    if without_flag:
+        print_wrapped(f"No flag gives another host {', '.join(without_flag)}; copy that from the file.")
+    if line:
+        shell = ", in a shell with the job's PATH" if "path" in values else ""
+        print_wrapped(f"To give this job to a host that has none, run there{shell}:")
+        print(line)  # Never wrapped, so that it can be copied.
 
 
 def _variables_in_files(settings: Config) -> dict[str, list[str]]:
