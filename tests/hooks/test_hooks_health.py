@@ -63,6 +63,17 @@ def test_run_that_is_due_waits_for_the_last_and_no_longer() -> None:
     assert health.tick(5_000) is not None
 
 
+def test_probe_that_outlasts_the_interval_counts_as_the_regular_run() -> None:
+    health = Checked(timeout_ms=5_000, fall=1)
+    health.run(0)
+    health.observe(CheckContext(leader_run=1), 100)
+    probe = health.tick(400)
+    assert probe is not None
+    assert health.tick(2_000) is None
+    health.reported(guard_report({"kind": "ended", "seq": probe["seq"], "exit_code": None, "reason": "timeout"}))
+    assert not health.fit
+
+
 @pytest.mark.parametrize(("timeout_ms", "round_ms"), [(1_000, 3_000), (5_000, 10_000)])
 def test_round_allows_for_the_run_that_has_just_begun(timeout_ms: int, round_ms: int) -> None:
     assert Checked(timeout_ms=timeout_ms).result.round_ms == round_ms

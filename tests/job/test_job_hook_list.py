@@ -113,3 +113,12 @@ def test_command_behind_floating_ips_removes_only_the_short_limits(tmp_path: Pat
 
 def test_option_follows_a_key_without_a_value_in_flow_style() -> None:
     assert with_option("hooks: {stop: }\n", "hooks", "leader", "/new") == 'hooks: {stop: , leader: "/new" }\n'
+
+
+def test_removal_of_floating_ips_and_grace_periods_leaves_no_section(tmp_path: Path) -> None:
+    file = tmp_path / "cluster.yaml"
+    text = NODES + "hooks:\n  grace_ms: 200\n"
+    empty = Job.of(load_file_alone(str(file), text).hooks)
+    before = JobEdit(floating_ips=("192.0.2.9/24",)).apply(empty)
+    after = JobEdit(floating_ips=(), resets_grace=True).apply(before)
+    assert with_scripts(with_scripts(text, empty, before, file), before, after, file) == NODES

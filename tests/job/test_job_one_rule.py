@@ -15,6 +15,7 @@ from zraft.config.effective import settings_of
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit, TypedLine
 from zraft.job.flags import parse_flags
+from zraft.job.saving import unkept
 
 SCRIPTS = [Path("/typed/script"), TypedLine("sh script", "/typed")]
 FIELDS = {"follower": "follower", "power_off": "power_off", "check": "check", "leader_check": "check"}
@@ -85,7 +86,10 @@ def test_hooks_beside_a_configuration_follow_the_same_rules(own_file, place):
 
 
 def test_flag_that_repeats_the_file_outlasts_the_reset_by_a_new_command(own_file):
-    assert of_nodes(own_file, parse_flags("./start", None, "service", None)).hooks.leader.mode == "service"
+    edit = parse_flags("./start", None, "service", None)
+    assert of_nodes(own_file, edit).hooks.leader.mode == "service"
+    notes = unkept(own_file, own_file.read_text(), edit, {})
+    assert [key for key, note in notes.items() if note] == ["hooks.leader"]
 
 
 def test_flags_from_a_supervisor_of_the_previous_release_keep_the_directory(own_file):

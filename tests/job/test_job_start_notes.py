@@ -45,6 +45,11 @@ def activate(directory, monkeypatch):
     monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
 
 
+def test_new_command_names_only_the_resets_that_no_flag_asks_for():
+    up("./job", stop_signal="QUIT", signal_to="all")
+    assert "the new leader hook resets sigterm;" in up("./job", stop_signal="TERM")
+
+
 def test_program_that_is_found_elsewhere(here, monkeypatch):
     activate(here / "venv", monkeypatch)
     up("worker")

@@ -33,6 +33,7 @@ from zraft.replica.log_text import hook_line
 from zraft.wire.event_types import HookEvent
 from zraft.wire.fitness import WOULD_BLOCK
 from zraft.wire.power_off import HolderState, PowerOffView
+from zraft.wire.readiness import Readiness
 from zraft.wire.requests import CleanUp, JobStopRequest
 from zraft.wire.script_lease import HostLoss
 
@@ -260,3 +261,15 @@ def test_check_fails_on_a_failing_job_but_not_on_a_degraded_cluster():
     _enforce(Verdict(Level.FAILING, ""), check=False, strict=False)
     with pytest.raises(ZraftError, match="FAILING"):
         _enforce(Verdict(Level.FAILING, ""), check=True, strict=False)
+
+
+@pytest.mark.parametrize(
+    ("failure", "has_hint"), [("exit code 1", True), ("it timed out after the --check-timeout of 5 s", False)]
+)
+def test_wait_advises_no_start_period_for_a_check_that_times_out(failure, has_hint):
+    statuses = situations.running()
+    why = f"its health check fails: {failure}"
+    run = replace(statuses["n1"].script, readiness=Readiness.FAILED, why_not_ready=why, is_bundled=False)
+    text = awaited_run(statuses | {"n1": replace(statuses["n1"], script=run)}, 0).text
+    assert why in text
+    assert ("--start-period" in text) is has_hint
