@@ -29,7 +29,7 @@ from zraft.monitor.feed import Arrival
 from zraft.node.hooks import Scripts
 from zraft.node.reporting import log_sinks
 from zraft.node.reporting.counters import NodeCounters
-from zraft.simulation.plan import draw
+from zraft.simulation.plan import DISASTER_FAULTS, JOB_FAULTS, draw
 from zraft.simulation.run import run
 from zraft.wire.event_reading import body_of
 from zraft.wire.events import RECORDED, Event, Publisher, as_json, read_json
@@ -151,7 +151,7 @@ def _simulated(seed: int) -> Stream:
     arrivals = []
     plan = draw(seed, nodes=3)
     # These faults would only add further clusters, whose events are not recorded.
-    unseen = ("recover", "recover_by_mistake", "bad_deployment", "operator_commands", "long_stops", "power_off")
+    unseen = DISASTER_FAULTS | JOB_FAULTS
     faults = {kind: rate for kind, rate in plan.faults.items() if kind not in unseen}
     short = msgspec.structs.replace(plan, events=5_000, clients=1, faults=faults)
     report = run(short, lambda at_ms, event: arrivals.append(Arrival(at_ms, at_ms, _as_received(event))))

@@ -29,6 +29,11 @@ the due time, and is killed when that host responds. With ``wait``, an overlap i
 failed. One search begins with a lease holder that is lost for good (`Bounds.is_holder_lost`). It has few enough events
 to let a pause interrupt the hook for a whole lease wait (`Bounds.interruptions`).
 
+Searches with `Bounds.reloads` let a node take a new job in place, with a longer or shorter lease (`reloads`). A second
+reload calls the first off, or changes the job back. A process that starts after a crash has the new job. These
+searches also check that the job changes only while none of its hooks runs. If the follower hook blocks, the old service
+must be down too, unless its stop has failed and the new job repairs that hook (step 14).
+
 There is no second model: `host` runs the product's `LeaseHolder`, `LeaseNotices`, `HookScheduler`, `Lifecycle`,
 `RunQueue` and `LeaseState`. `search` goes through the states breadth first, so the trace of an overlap is a shortest
 one. `states` numbers the states of each host. ``scripts/faults/explore`` runs the search.
@@ -64,9 +69,9 @@ host loses power and may boot. With a power-off hook, it also freezes and may re
 **Branches left out.** The tests of `zraft.hooks` and `zraft.replica` have these:
 
 - Removed members, clean stops, and proposals that the core refuses. The simulator draws these.
-- What a restarted node reads of its earlier leases; and notices that come with a vote request.
-- A job without a mode or without a follower hook, hence the order ``end``; notification hooks; a run without
-  a lease; retries of a failed cleanup that are given up.
+- What a restarted node reads of its earlier leases and pending cleanups; and notices that come with a vote request.
+- A job without a mode; stop hooks and notification hooks; a run without a lease; retries of a failed cleanup that are
+  given up. A reload that ends the blocking of a follower hook, which the simulator draws.
 - A hook that cannot be started or has a process that escapes or survives SIGKILL; a cleanup that is interrupted, or
   killed before a pause.
 - An order or a renewal that reaches the guard after a newer one, or after the guard has closed that lease.

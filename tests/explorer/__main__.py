@@ -4,6 +4,7 @@ import argparse
 import sys
 import time
 
+from tests.explorer.reloads import Change
 from tests.explorer.search import LONG, SHORT, Bounds, explore
 from zraft.config.job.definition import Mode
 
@@ -20,6 +21,8 @@ def main() -> int:
     parser.add_argument("--blocks", action="store_true", help="the follower hook blocks; mode any then leaves a daemon")
     parser.add_argument("--from-election", action="store_true", help="begin when the holder's successor has won")
     parser.add_argument("--operator", action="store_true", help="the operator may assume that the job is stopped")
+    parser.add_argument("--reloads", type=int, default=0, help="how often a host may get its other job")
+    parser.add_argument("--change", type=Change, choices=Change, default=Change.GRACE, help="how the new job differs")
     given = parser.parse_args()
     form = LONG if given.long else SHORT
     chosen = Bounds(
@@ -35,6 +38,8 @@ def main() -> int:
         blocks=given.blocks,
         begins_with_election=given.from_election,
         has_operator=given.operator,
+        reloads=given.reloads,
+        change=given.change,
     )
     for bounds in [chosen] if given.mode else form:
         began = time.process_time()

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from tests.explorer.host import Host, Log, Script, Situation
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.restart_policy import RESTART_AFTER_MS
-from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
+from zraft.hooks.guard.protocol import FINISH, LeaseClaim, RunOrder
 from zraft.hooks.guard.run_queue import Action, EndParked, FinishParked, Park, RunEnd, RunQueue, TellFailure
 from zraft.hooks.programs import HookSettings
 from zraft.hooks.running.guard_reports import Ended, Exited
@@ -193,7 +193,8 @@ class BlockingHost(Host):
     def end_script(self, exit_code: int | None) -> None:
         """Let the hook end. Only a follower hook that exits with 0 by itself has stopped the service."""
         assert self.script is not None, "no script runs"
-        if self.script.order["event"] == "follower":
+        is_withdrawn = self.script.reason == FINISH  # A reload has ended it, which is no failure of the hook.
+        if self.script.order["event"] == "follower" and not is_withdrawn:
             self._cleanup_ended(has_succeeded=exit_code == 0 and not self.script.reason)
         super().end_script(exit_code)
 
@@ -324,6 +325,16 @@ class BlockingHost(Host):
             return "its wait ends before the other host has been silent for the handover time"
         may_block = self._settings.has_power_off or self.node.lease.unbounded_holder is not None
         return "silence does not end its wait" if free_from > expires_at and not may_block else ""
+
+    def job_changes(self) -> None:
+        """Object if the node gives up a service that it has started, unless the new job only repairs its stop."""
+        assert self.node is not None, "the node is down"
+        super().job_changes()
+        if self._word_term and self._last_cleanup is False:
+            self.reached |= {Situation.RELOAD_BY_WORD}
+        is_repair = self.node.scheduler.settings.programs["leader"] == self._settings.programs["leader"]
+        if self.has_service and self.node.scheduler.life.term and not (is_repair and self.has_failed_stop):
+            self.objection = "it changes its job while the old service is up"
 
     def wait_ended(self, term: Term, by: Situation) -> None:
         """Note what has ended the wait for the other host's lease of `term`."""

@@ -100,6 +100,22 @@ class Situation(StrEnum):
     FAILED_POWER_OFF = "failed power-off"
     CANCELLED_POWER_OFF = "cancelled power-off"
     INTERRUPTED_POWER_OFF = "interrupted power-off"
+    NEW_JOB = "new job"
+    """A leader hook starts in a process that has taken the new job in place."""
+    CALLED_OFF = "called off"
+    """A reload brings the job in effect back, while another one waits."""
+    FINISH_FOR_RELOAD = "finish for a reload"
+    CRASH_DURING_RELOAD = "crash during a reload"
+    # What else holds while a new job waits.
+    RELOAD_WITH_REQUEST = "reload with a requested lease"
+    RELOAD_IN_PAUSE = "reload in a pause"
+    RELOAD_IN_STOP = "reload in a stop"
+    RELOAD_IN_PLANNED_STOP = "reload in a planned stop"
+    RELOAD_AFTER_FAILURE = "reload after a failed cleanup"
+    REPAIR = "repair"
+    """The new job takes a failed cleanup over."""
+    RELOAD_BY_WORD = "reload by the operator's word"
+    """The job changes after the operator's word has dropped a failed cleanup."""
 
 
 def settings_of(
@@ -219,6 +235,11 @@ class Host:
 
     def __init__(self, settings: HookSettings) -> None:
         self._settings = settings
+        """The job in the host's file, with which a process starts."""
+        self.other_job = settings
+        """The job that the next reload brings."""
+        self.is_edited = False
+        """Whether the file has the new job."""
         self._now_ms = 0
         self.script: Script | None = None
         """The running hook. It belongs to the oldest guard, because that guard has the lock."""
@@ -247,6 +268,8 @@ class Host:
 
     def crash(self) -> None:
         """End the node without notice."""
+        if self.node is not None and self.node.awaits_job:
+            self.reached |= {Situation.CRASH_DURING_RELOAD}
         self.node = None
         self.is_frozen = False
         self.late_reports = None
@@ -339,6 +362,15 @@ class Host:
         assert self.node is not None, "the node is down"
         self.node.lease.cut_stop_short()
 
+    def reload(self) -> None:
+        """Put the other job into the file, and let the node read that, as `JobReloads.accept` does."""
+        assert self.node is not None, "the node is down"
+        self._settings, self.other_job = self.other_job, self._settings
+        self.is_edited = not self.is_edited
+        self.node.scheduler.retire(self._settings if self.node.awaits_job else None)
+        if not self.node.awaits_job:
+            self.reached |= {Situation.CALLED_OFF}
+
     def receive(self, notice: Notice) -> None:
         """Deliver a notice of the other host."""
         assert self.node is not None, "the node is down"
@@ -359,7 +391,7 @@ class Host:
         self._now_ms += TICK_MS
         self._run_guards()
         if self.script is not None and self._now_ms >= self.script.timeout_at:
-            self._terminate("timeout", self._settings.grace_ms)
+            self._terminate("timeout", self.script.order["grace_ms"])
         if self.script is not None and self._now_ms >= self.script.kill_at:
             self.end_script(None)
         if self.script is not None and self.script.reason == FINISH:
@@ -372,12 +404,16 @@ class Host:
             reports = self._reports
             self._reports = []
             self.node.turn(reports)
-            if not self._reports:
+            if not (self._reports or self.node.lease.may_change_job):
                 break
 
     def wait_ended(self, term: Term, by: Situation) -> None:
         """Note what has ended the wait for the other host's lease of `term`."""
         self.reached |= {by}
+
+    def job_changes(self) -> None:
+        """Check that the node may take the job of the file now."""
+        assert self.script is None or self._queues[0].closed, "the job changes while one of its hooks runs"
 
     @property
     def is_in_effect(self) -> bool:
@@ -401,6 +437,8 @@ class Host:
         elif order["kind"] == "finish":
             finish = cast("FinishOrder", order)
             self._queues[-1].finish(finish["seq"], finish["grace_ms"])
+        elif order["kind"] == "forget":
+            self._queues[-1].leases.forget_cleanups()
         else:
             self._queues[-1].end_leader("end")
         self._run_guards()
@@ -467,6 +505,8 @@ class Host:
         self.script = Script(order, self._now_ms + (order["timeout_ms"] or inf))
         if order["event"] == "leader":
             self._has_effects = True
+            if self.node is not None and self.node.has_new_job and self.node.has_reloaded:
+                self.reached |= {Situation.NEW_JOB}
         self.reached |= self._restarts_of(order)
 
     def _restarts_of(self, order: RunOrder) -> set[Situation]:
@@ -490,7 +530,8 @@ class Host:
         """Remove the running hook. The job stays in effect only if that was a leader hook whose effects last."""
         script = self.script
         self.script = None
-        if script is not None and (script.order["event"] != "leader" or not self._settings.lasting):
+        claim = None if script is None else script.order["office"]  # Only a leader hook has one.
+        if script is not None and not (claim and claim["lasting"]):
             self._has_effects = False
 
     def _release(self, queue: RunQueue, claim: LeaseClaim) -> None:
@@ -515,6 +556,8 @@ class Node:
         self.scheduler = HookScheduler(settings)
         self.is_leaving = False
         """Whether a planned stop keeps the job from starting again."""
+        self.has_new_job = host.is_edited
+        self.has_reloaded = False
         self.lease = LeaseHolder(
             self.raft,
             self.raft,
@@ -526,22 +569,51 @@ class Node:
             log=host.log,
         )
 
+    @property
+    def awaits_job(self) -> bool:
+        """Whether the file has another job than the one in effect."""
+        return self.has_new_job != self._host.is_edited
+
     def turn(self, reports: list[GuardReport]) -> None:
         """Read the reports of the guard, and let the lease follow, as `Placement` does."""
         for report in reports:
             self.lease.reported(report)
+        if self.awaits_job:
+            self._follow_reload()
         self.lease.settle()
         held = self.raft.lease_state.held
         earlier_proposal = self.raft.proposal
         if self.raft.lease_state.is_stopped and self.scheduler.can_finish:
             self.lease.finish(StopCause.STOP)
             self._host.reached |= {Situation.FINISH_FOR_STOP}
+        elif self.lease.is_retiring and self.scheduler.can_finish:
+            self.lease.finish(StopCause.CHANGE)
+            self._host.reached |= {Situation.FINISH_FOR_RELOAD}
         self.lease.advance(self._host.now_ms(), may_start=True, may_restart=not self.is_leaving)
         if not (self.scheduler.life.is_finishing or self.scheduler.life.awaits_restart):
             self.is_leaving = False
         # If this turn has proposed a lease after that of the other host, the wait for that host has ended.
         if held is not None and held.lease.node != self.raft.id and self.raft.proposal not in (None, earlier_proposal):
             self._host.wait_ended(held.lease.term, self._end_of_wait(held.lease.term))
+
+    def _follow_reload(self) -> None:
+        """Take the new job if nothing of the old one is left, as `JobReloads.turn` does."""
+        debts = self.scheduler.cleanups.debts.all
+        has_failed = any(each.has_failed for each in debts)
+        holds = {
+            Situation.RELOAD_WITH_REQUEST: self.raft.proposal is not None,
+            Situation.RELOAD_IN_PAUSE: self.raft.lease_state.paused,
+            Situation.RELOAD_IN_STOP: self.raft.lease_state.is_stopped,
+            Situation.RELOAD_IN_PLANNED_STOP: self.is_leaving,
+            Situation.RELOAD_AFTER_FAILURE: has_failed,
+            Situation.REPAIR: has_failed and self.lease.may_change_job,
+        }
+        self._host.reached |= {situation for situation, is_so in holds.items() if is_so}
+        if self.lease.may_change_job:
+            self._host.job_changes()
+            self.has_new_job = self._host.is_edited
+            self.has_reloaded = True
+            self.lease.change_job(debts)
 
     def _end_of_wait(self, term: Term) -> Situation:
         """Return what has ended the wait for the other host's lease of `term`."""

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from tests.explorer.blocking_host import BlockingHost
 from tests.explorer.host import HOSTS, Host, Log, Situation, settings_of
+from tests.explorer.reloads import Change, changed
 from tests.explorer.states import Event, HostStates, View
 from tests.explorer.switched_host import SwitchedHost, settings_with_power_off
 from zraft.config.job.definition import Mode
@@ -59,6 +60,10 @@ class Bounds(NamedTuple):
     """Whether the search begins when the second host has won against one that runs the job. That allows more ticks."""
     has_operator: bool = False
     """Whether the operator may once stop the service by hand, and say so with ``job start --assume-stopped``."""
+    reloads: int = 0
+    """How often a host may get its other job. A second reload there calls the first off, or changes the job back."""
+    change: Change = Change.GRACE
+    """How the new job differs."""
     purpose: tuple[Situation, ...] = ()
     """What the search must reach."""
 
@@ -81,9 +86,14 @@ _FINISHED_STOPS = Situation.FINISH_FOR_STOP, Situation.START_DURING_FINISH, *_ST
 _CLEAN_STOPS = Situation.NOTICE, Situation.REPORT, Situation.FAILED_STOP
 _POWER_OFFS = Situation.POWER_OFF, Situation.CANCELLED_POWER_OFF, Situation.FAILED_POWER_OFF
 _PARKED = Situation.PARKED_BY_ORDER, Situation.PARKED_BY_DEADLINE, Situation.KILLED_DAEMON
+_RELOADS = Situation.NEW_JOB, Situation.RELOAD_WITH_REQUEST
+_DISTURBED_RELOADS = Situation.RELOAD_IN_PAUSE, Situation.CRASH_DURING_RELOAD, Situation.RELOAD_AFTER_FAILURE
+_FINISHED_RELOADS = Situation.FINISH_FOR_RELOAD, Situation.RELOAD_IN_PLANNED_STOP
 _BLOCKS = Situation.BLOCK, Situation.REPAIRED_STOP, Situation.END_OF_BLOCK, *_CLEAN_STOPS
 DAEMON = Bounds(Mode.ANY, ticks=0, faults=0, terms=2, blocks=True, begins_with_election=True)
 """The default pair of hooks, from the election of its holder's successor on. The searches add ticks and faults."""
+RELOAD = Bounds(Mode.SERVICE, ticks=0, faults=0, terms=2, reloads=1)
+"""A service that gets a new job. The searches add ticks, faults and commands."""
 SHORT = (
     Bounds(Mode.SERVICE, ticks=2, faults=0, purpose=(*_HANDOVERS, Situation.DEADLINE)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, purpose=(*_FAULTS, Situation.RESTART)),
@@ -114,6 +124,13 @@ SHORT = (
     DAEMON._replace(ticks=2, has_operator=True, purpose=(Situation.WORD, Situation.EXCUSE)),
     Bounds(Mode.ANY, ticks=0, faults=1, terms=2, stops=1, blocks=True, purpose=(*_STOPS, Situation.BLOCK)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, terms=2, blocks=True, purpose=(*_FAULTS, *_CLEAN_STOPS, Situation.BLOCK)),
+    RELOAD._replace(ticks=3, purpose=(*_RELOADS, *_HANDOVERS)),
+    RELOAD._replace(faults=1, purpose=(*_RELOADS, *_DISTURBED_RELOADS)),
+    RELOAD._replace(reloads=2, change=Change.NO_FOLLOWER, purpose=(*_RELOADS, Situation.CALLED_OFF)),
+    RELOAD._replace(stops=1, purpose=(*_RELOADS, *_STOPS, Situation.RELOAD_IN_STOP)),
+    RELOAD._replace(ticks=1, finishes=1, purpose=(*_RELOADS, *_FINISHED_RELOADS)),
+    DAEMON._replace(faults=1, reloads=1, change=Change.REPAIR, purpose=(Situation.REPAIR, Situation.END_OF_BLOCK)),
+    DAEMON._replace(ticks=2, reloads=1, has_operator=True, purpose=(Situation.RELOAD_BY_WORD,)),
 )
 """The searches of continuous integration. The handover takes `yield_ticks` + 1, or + 3 if it includes the cleanup."""
 LONG = (
@@ -142,6 +159,11 @@ LONG = (
     Bounds(
         Mode.ANY, ticks=2, faults=0, terms=2, finishes=1, blocks=True, purpose=(*_PARKED, Situation.CUT_BY_DEADLINE)
     ),
+    RELOAD._replace(ticks=4, change=Change.CLEAN_STOP, purpose=(*_RELOADS, *_HANDOVERS)),
+    RELOAD._replace(mode=Mode.ONESHOT, ticks=5, change=Change.REPAIR, purpose=(*_RELOADS, *_HANDOVERS)),
+    RELOAD._replace(ticks=2, reloads=2, purpose=(*_RELOADS, *_HANDOVERS, Situation.CALLED_OFF)),
+    RELOAD._replace(terms=3, purpose=_RELOADS),
+    DAEMON._replace(faults=1, reloads=2, purpose=(*_DISTURBED_RELOADS, Situation.CALLED_OFF)),
 )
 
 
@@ -169,6 +191,8 @@ class World(NamedTuple):
     """How many faults are left."""
     finishes: int
     """How many planned stops are left."""
+    reloads: int
+    """How many reloads are left."""
     term: Term = 0
     """The newest term."""
     leader: int = 0
@@ -194,16 +218,20 @@ def explore(bounds: Bounds) -> Result:
 
 def _new_host(node: NodeId, bounds: Bounds) -> Host:
     if bounds.power_off is not None:
-        return SwitchedHost(settings_with_power_off(node, bounds.mode, bounds.power_off))
-    settings = settings_of(
-        node,
-        bounds.mode,
-        bounds.yield_ticks,
-        restarts_on_success=bounds.restarts,
-        has_stop_grace=bounds.finishes is not None,
-        blocks=bounds.blocks,
-    )
-    return BlockingHost(settings) if bounds.blocks else Host(settings)
+        settings = settings_with_power_off(node, bounds.mode, bounds.power_off)
+        host: Host = SwitchedHost(settings)
+    else:
+        settings = settings_of(
+            node,
+            bounds.mode,
+            bounds.yield_ticks,
+            restarts_on_success=bounds.restarts,
+            has_stop_grace=bounds.finishes is not None,
+            blocks=bounds.blocks,
+        )
+        host = BlockingHost(settings) if bounds.blocks else Host(settings)
+    host.other_job = changed(settings, bounds.change)
+    return host
 
 
 def _is_violation(world: World, views: list[View], bounds: Bounds) -> bool:
@@ -262,7 +290,7 @@ class _Search:
 
     def _first_world(self) -> World:
         """Return the state in which the search begins."""
-        world = World((0, 0), self._bounds.ticks, self._bounds.faults, self._bounds.finishes or 0)
+        world = World((0, 0), self._bounds.ticks, self._bounds.faults, self._bounds.finishes or 0, self._bounds.reloads)
         if not (self._bounds.is_holder_lost or self._bounds.begins_with_election):
             return world
         for wanted in ("wins term 1", "its lease is committed"):
@@ -334,6 +362,7 @@ class _Search:
             if view.is_up and not view.is_frozen:
                 yield from self._steps_of_raft(world, host, view, views[1 - host])
                 yield from self._planned_stops(world, host, view)
+                yield from self._reloads(world, host, view)
             for text, event in _free_events(view, self._bounds.mode):
                 yield host, text, self._at(world, host, event)
             if world.faults:
@@ -396,6 +425,11 @@ class _Search:
             yield host, "a fault cuts its stop short", self._at(spent, host, ("cut_stop_short",))
         if view.has_finished:
             yield host, "its finished job may start again", self._at(world, host, ("drop_plan",))
+
+    def _reloads(self, world: World, host: int, view: View) -> Iterator[Step]:
+        """Yield a reload. An idle follower gets none, since it can get the same one as soon as it has won."""
+        if world.reloads and (_is_involved(view) or view.script):
+            yield host, "it reloads its job", self._at(world._replace(reloads=world.reloads - 1), host, ("reload",))
 
     def _heartbeats(self, world: World, host: int, view: View) -> Iterator[Step]:
         if not view.is_confirmed:

@@ -120,7 +120,10 @@ class HostStates:
         """Return the number of a host's state, and give it one if the state is new."""
         # This is part of the state by itself, because it depends on `LastRun`, which `_value_of` ignores.
         can_finish = host.node is not None and host.node.scheduler.can_finish
-        number = self._numbers.setdefault((self._value_of(host, {}), can_finish), len(self._hosts))
+        # So are the settings that a change of the job computes.
+        settings = None if host.node is None or not host.node.has_reloaded else host.node.scheduler.settings
+        terms = settings and (settings.job_term, settings.rebooted_term)
+        number = self._numbers.setdefault((self._value_of(host, {}), can_finish, terms), len(self._hosts))
         if number == len(self._hosts):
             self._hosts.append(host)
             self.views.append(_view_of(host))

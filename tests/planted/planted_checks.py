@@ -242,7 +242,7 @@ CHECKS = {
         _pytest(
             "tests/hooks/test_hooks_debts.py",
             "tests/job/test_job_stop_rules.py",
-            "tests/job/test_job_old_services.py",
+            "tests/job/test_job_stop_command.py",
             "tests/cluster/test_cluster_pending_cleanups.py",
         ),
         _failed_test,
@@ -284,6 +284,9 @@ CHECKS = {
         _failed_power_off_seed,
         {"ZRAFT_SEEDS": str(POWER_OFF_SEEDS)},
     ),
+    "simulated-reloads": Check(
+        _pytest("tests/simulation/test_simulation_reloads.py", "-k", "invariants"), _failed_test
+    ),
     "long-stop-overlaps": Check(_pytest("tests/promises/test_promises_overlaps.py", "-k", "long_stops"), _failed_test),
     "simulated-rest": Check(_pytest("tests/simulation/test_simulation_rest.py"), _failed_test),
     "explorer": Check(  # On a slow host, a search outlasts TEST_S, and that must not count as finding a bug.
@@ -302,6 +305,9 @@ CHECKS = {
     "explored-interruption": Check(
         _pytest("tests/explorer/test_explorer.py", "-k", "short_form and wait", "--timeout=0"),
         _failed_test,
+    ),
+    "explored-reload": Check(
+        _pytest("tests/explorer/test_explorer_reloads.py", "-k", "not planted", "--timeout=0"), _failed_test
     ),
     "simulator": Check([sys.executable, "tests/planted/planted_simulator.py", str(BUDGET_S)], _failed_seed),
 }

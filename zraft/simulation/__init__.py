@@ -29,6 +29,7 @@ Reading order
 12. `rest` checks that hooks stop restarting.
 13. `jobs` compares the health status that ``zraft status`` reports with what a user's job really does.
 14. `power_off` has a cluster with a power-off hook.
+15. `reloads` has a cluster whose nodes take other jobs in place.
 
 What is simulated
 =================

@@ -630,8 +630,7 @@ class Process:
             while self._calls:
                 self._calls.popleft()()
                 self._check_commit()
-            while self._reports:
-                replica.guard_reported(decode(self._reports.popleft()))
+            self._handle_reports()
             if self._check is not None and self._check.turn(
                 self.clock.now_ms(), self._scheduler.node_condition.check_context
             ):
@@ -667,6 +666,10 @@ class Process:
             self.wake(max(self.clock.true_time(due), self.context.timeline.now + SLEEP_MIN_MS))
         if self._stop_by is not None:
             self.wake(self._stop_by)
+
+    def _handle_reports(self) -> None:
+        while self._reports:
+            self.replica.guard_reported(decode(self._reports.popleft()))
 
     def _handle_peers(self) -> int:
         """Handle queued messages of other nodes, and return their number."""

@@ -154,8 +154,9 @@ JOB_FAULTS: Final = {
     "operator_commands": "pauses, restarts of the script, drains, removals and other time limits, during partitions",
     "long_stops": "the job has a stop grace far above the handover time, and faults and commands meet its stops",
     "power_off": "a pair of oneshot hooks has a power-off hook; hosts freeze or fail, and so do stops and switches",
+    "job_reload": "nodes take other jobs in place, with longer or shorter leases, or call such a change off",
 }
-"""Each of these too happens in a cluster of its own, and has no rate; see `jobs` and `power_off`."""
+"""Each of these too happens in a cluster of its own, and has no rate; see `jobs`, `power_off` and `reloads`."""
 KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS | JOB_FAULTS
 """Every kind of fault, with its description."""
 POWER_FAULTS: Final = ("lose_all", "keep_prefix", "keep_sectors", "torn", "zeros", "names_kept", "keep_all")
@@ -242,7 +243,7 @@ class Plan(msgspec.Struct, frozen=True):
     check_fall: int = 1
     check_start_period_ms: int = 0
     stop_grace_ms: int = 0
-    """Replaces `grace_ms` at a planned stop of the job; 0 for none. Only the clusters of ``long_stops`` have one."""
+    """Replaces `grace_ms` at a planned stop of the job; 0 for none. Only further clusters have one."""
     follower_retries: bool = False
     """Whether the follower hook has ``on_failure: retry`` instead of the default."""
 

@@ -38,6 +38,7 @@ from zraft.simulation.own.trial import Trial
 from zraft.simulation.plan import Plan
 from zraft.simulation.power_off.cluster import PowerOffCluster
 from zraft.simulation.power_off.faults import HolderNemesis
+from zraft.simulation.reloads import ReloadCluster, ReloadNemesis
 from zraft.simulation.violation import INVARIANTS, Violation
 
 SESSION_CLIENTS_EVERY = 2
@@ -130,6 +131,8 @@ def _run_cluster(simulation: Simulation) -> Report:
             _run_beside(simulation, _FurtherCluster(Simulation(long_stop_plan(plan))))
         if "power_off" in plan.faults and plan.leader_mode == Mode.ONESHOT and not plan.machine:
             _run_beside(simulation, _FurtherCluster(PowerOffCluster(plan), HolderNemesis))
+        if "job_reload" in plan.faults and not plan.machine:
+            _run_beside(simulation, ReloadTrial(plan))
     except Violation as error:
         violation = str(error)
         broken = error.id
@@ -190,6 +193,19 @@ class _FurtherCluster:
 
     def run(self) -> None:
         live(self._simulation, Workload(self.context), self._nemesis_type)
+
+
+class ReloadTrial(_FurtherCluster):
+    """The cluster whose nodes change their jobs."""
+
+    def __init__(self, plan: Plan) -> None:
+        self._cluster = ReloadCluster(plan)
+        super().__init__(self._cluster, ReloadNemesis)
+
+    def run(self) -> None:
+        """Run both phases, and check that no reload is left waiting."""
+        super().run()
+        self._cluster.check_reloads()
 
 
 def _run_beside(simulation: Simulation, other: Disasters | JobTrial | CommandTrial | _FurtherCluster) -> None:

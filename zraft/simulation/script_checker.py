@@ -1,4 +1,4 @@
-"""Checks the hooks of one process (I32 to I34).
+"""Checks the hooks of one process (I32 to I34, and I38).
 
 It knows the plan, the committed log and how hooks have ended. It uses neither `wire.fitness` nor `GuardLeases`, so
 that it does not share their mistakes. `invariants.LeaderScripts` compares the hooks of different processes.
@@ -10,6 +10,7 @@ The invariants, which `checked` counts by these numbers:
 * I34: a script lease is released only after the leader hook has ended, and after a *cleanup* that is due has succeeded
   or used up its retries. The cleanup is the run of the follower hook that undoes the leader hook's effects. If that
   hook blocks, it is due after each run, and only its success counts. No other hook starts beside a parked daemon.
+* I38: a node changes its job only while no leader hook runs, and leaves a failed stop only to a repaired hook.
 """
 
 from collections import Counter
@@ -30,6 +31,8 @@ class ScriptChecker:
         self._context = context
         self._node = node
         self._applied = applied
+        self.plan = context.plan
+        """Describes the job of this process."""
         self.serving_term: Term = 0
         """The term of the leader hook that runs, or has succeeded and is not undone; 0 if there is none."""
         self.has_failed_to_follow = False
@@ -76,7 +79,7 @@ class ScriptChecker:
         if self._leader_runs:
             self.serving_term = int(order["env"]["ZRAFT_TERM"])
             self.has_failed_to_follow = False
-            self._needs_success = bool(order.get("afterwards")) and self._context.plan.follower_blocks
+            self._needs_success = bool(order.get("afterwards")) and self.plan.follower_blocks
             # "afterwards" is the order for the cleanup. It is not required in a plan with clones, because a clone
             # reports under the name of the lease holder, and knows nothing of that node's cleanup.
             needs_cleanup = bool(order.get("afterwards")) and "clone" not in self._context.plan.faults
@@ -94,7 +97,7 @@ class ScriptChecker:
 
     def ended(self, event: str, exit_code: int | None, now_ms: float) -> None:
         """Record the end of a hook; `exit_code` is None if it was killed."""
-        plan = self._context.plan
+        plan = self.plan
         self._leader_runs = False
         self.on_end(event)
         if event == "leader":
@@ -112,6 +115,18 @@ class ScriptChecker:
             if exit_code == 0:
                 self._needs_success = False
                 self._context.stops.uncleaned.discard(self._node)
+
+    def job_changes(self, *, is_repair: bool, opts_out: bool) -> None:
+        """Check that the node may take a new job. If that `opts_out` of blocking, the old one counts as down."""
+        self._context.checker.checked["I38"] += 1
+        if self._leader_runs or self._has_daemon or (self._needs_success and not is_repair):
+            raise Violation("I38", f"{self._node} changes its job while the old one is up")
+        self._context.hits["stops_repaired"] += self._needs_success
+        if opts_out or not self._needs_success:
+            self._needs_success = False
+            self._release_from = -inf
+        if opts_out:
+            self._context.stops.uncleaned.discard(self._node)
 
     def released(self, term: Term, now_ms: float) -> None:
         """Check that the guard may let the next leader start before the lease has expired."""
