@@ -130,7 +130,6 @@ SHORT = (
     RELOAD._replace(stops=1, purpose=(*_RELOADS, *_STOPS, Situation.RELOAD_IN_STOP)),
     RELOAD._replace(ticks=1, finishes=1, purpose=(*_RELOADS, *_FINISHED_RELOADS)),
     DAEMON._replace(faults=1, reloads=1, change=Change.REPAIR, purpose=(Situation.REPAIR, Situation.END_OF_BLOCK)),
-    DAEMON._replace(ticks=2, reloads=1, has_operator=True, purpose=(Situation.RELOAD_BY_WORD,)),
 )
 """The searches of continuous integration. The handover takes `yield_ticks` + 1, or + 3 if it includes the cleanup."""
 LONG = (
@@ -162,6 +161,7 @@ LONG = (
     RELOAD._replace(ticks=4, change=Change.CLEAN_STOP, purpose=(*_RELOADS, *_HANDOVERS)),
     RELOAD._replace(mode=Mode.ONESHOT, ticks=5, change=Change.REPAIR, purpose=(*_RELOADS, *_HANDOVERS)),
     RELOAD._replace(ticks=2, reloads=2, purpose=(*_RELOADS, *_HANDOVERS, Situation.CALLED_OFF)),
+    DAEMON._replace(ticks=2, reloads=1, has_operator=True, purpose=(Situation.RELOAD_BY_WORD,)),
     RELOAD._replace(terms=3, purpose=_RELOADS),
     DAEMON._replace(faults=1, reloads=2, purpose=(*_DISTURBED_RELOADS, Situation.CALLED_OFF)),
 )
