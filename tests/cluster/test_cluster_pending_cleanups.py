@@ -10,7 +10,6 @@ from tests.cluster.statuses import status
 from zraft.cli.cluster import _reporting_services
 from zraft.cli.common import streams
 from zraft.cluster import pending_cleanups
-from zraft.cluster.job.old_services import Fate
 from zraft.cluster.pending_cleanups import Progress
 from zraft.config.effective import Report, settings_of
 from zraft.config.loading import load_file_alone
@@ -19,6 +18,7 @@ from zraft.floating_ip.command_line import Call
 from zraft.job import bundled
 from zraft.wire.events import Event
 from zraft.wire.fitness import Condition
+from zraft.wire.power_off import HOOK_GONE
 
 NODE = {"id": "n1", "peer": "tcp://h:1", "client": "tcp://h:2", "events": "tcp://h:3"}
 PAIR = {"leader": {"run": "/start", "mode": "oneshot"}, "follower": "/stop"}
@@ -174,8 +174,10 @@ def test_restart_waits_only_for_the_first_retry(report):
 
 
 def test_restart_into_another_job_names_the_old_service(report):
-    other = answer(report({"leader": "/other", "follower": "/undo"}), [DEBT])
-    assert [each.fate for each in pending_cleanups.of_restarted_node("n1", report(), other)] == [Fate.GIVEN_UP]
+    new = report({"leader": "/other", "follower": "/undo"})
+    other = answer(new, [DEBT], owes_cleanup=True, follower_failure=HOOK_GONE)
+    (found,) = pending_cleanups.of_restarted_node("n1", report(), other)
+    assert found.progress is Progress.FAILED and found.advice.endswith("/stop follower follower n1 1)")
 
 
 def test_restarted_node_that_is_unreachable_is_not_taken_for_clean(report):

@@ -97,9 +97,6 @@ def test_first_host_from_its_first_image_is_reported_on_both_sides_and_repaired(
     hosts.replace("a")
 
 
-def test_change_of_the_job_spares_a_voter_that_the_majority_needs(hosts):
+def test_change_of_the_job_works_on_a_voter_that_the_majority_needs(hosts):
     hosts.on("c", "cluster", "down")
-    assert "the quorum needs b" in hosts.on("b", "job", "set", "--grace", "6", code=2).stderr
-    assert "grace_ms" not in (hosts.place / "b/cluster.yaml").read_text()
-    hosts.on("a", "job", "set", "--grace", "5")
-    assert "Restarted b " in hosts.on("b", "job", "set", "--grace", "6", "--force").stdout
+    assert "Applied on b." in hosts.on("b", "job", "set", "--grace", "6").stdout

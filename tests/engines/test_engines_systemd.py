@@ -253,11 +253,10 @@ print("works on", sys.argv[1], flush=True)
 {JOB}"""
 
 
-def test_systemd_command_is_changed_with_two_commands_on_each_host(hosts):
+def test_systemd_command_is_changed_with_one_command_on_each_host(hosts):
     def give(host, queue):
         said = hosts.run(host, f". current/.venv/bin/activate; zraft job set --cwd current -- python job.py {queue}")
-        assert "systemctl restart zraft" in said
-        hosts.run(host, "sudo systemctl restart zraft")
+        assert f"Applied on {host}." in said
 
     def standbys_first():
         leader = hosts.leader()
@@ -268,19 +267,18 @@ def test_systemd_command_is_changed_with_two_commands_on_each_host(hosts):
         hosts.run(host, f"echo {shlex.quote(WORKER)} > current/job.py")
         give(host, "mail")
     hosts.until("a", "zraft job logs", "works on mail")
-    first, second, old_leader = standbys_first()
+    first, second, leader = standbys_first()
     give(first, "orders")
-    hosts.until(old_leader, "zraft job status", "the job differs between nodes: command")
+    hosts.until(leader, "zraft job status", "the job differs between nodes: command")
     give(second, "orders")
-    give(old_leader, "orders")
+    give(leader, "orders")
     hosts.until("a", "zraft job logs", "works on orders")
-    new_leader = hosts.leader()
     for host in ADDRESSES:
         status = json.loads(hosts.until(host, "zraft job status --json"))
-        assert (status["phase"], status["node"], status["differences"]) == ("running", new_leader, [])
+        assert (status["phase"], status["node"], status["differences"]) == ("running", leader, [])
         assert "works on orders" in hosts.run(host, "zraft job logs")
         runs = json.loads(hosts.run(host, "zraft job history --json"))
-        assert [run["node"] for run in runs[-2:]] == [old_leader, new_leader]
+        assert [run["node"] for run in runs[-2:]] == [leader, leader]
         assert "/home/user/current" in hosts.run(host, "zraft job show")
     starts = (hosts.box.shared / "out" / "starts").read_text().splitlines()
     assert starts == [f"{queue} /home/user/releases/worker/.venv" for queue in ("mail", "orders")]

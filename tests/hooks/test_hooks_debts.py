@@ -110,15 +110,14 @@ def test_new_run_hides_a_failed_cleanup_only_in_the_same_release(release, to_rep
 
 
 @pytest.mark.parametrize(
-    ("changed", "followed", "owes"),
-    [(["leader"], links(1), True), (["follower"], "", True), (["leader", "follower"], "", False)],
+    ("changed", "followed"), [(["leader"], links(1)), (["follower"], ""), (["leader", "follower"], "")]
 )
-def test_only_an_unchanged_cleanup_follows_the_old_links(changed, followed, owes):
+def test_only_an_unchanged_cleanup_follows_the_old_links(changed, followed):
     node = Node()
     node.start(1)
     node.restart(PAIR | dict.fromkeys(changed, Program(("/other",), mode=Mode.ONESHOT)))
     assert node.clean(code=1) == followed
-    assert node.condition.owes_cleanup == owes
+    assert node.condition.owes_cleanup
 
 
 @pytest.mark.parametrize("start", [START, Program(("/start",), is_mode_given=False)])

@@ -121,6 +121,7 @@ def test_node_that_fails_is_the_last_resort(is_required):
 
 def test_watch_keeps_its_result_while_the_file_system_hangs(job, monkeypatch):
     watch = preflight_watch.PreflightWatch(job._replace(words=("/gone",)))
+    watch.start()
     hangs, goes_on = threading.Event(), threading.Event()
     monkeypatch.setattr(preflight_watch, "why_cannot_run", lambda job: (hangs.set(), goes_on.wait(), "")[2])
     watch.follow(job)

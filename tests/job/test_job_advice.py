@@ -48,7 +48,7 @@ def clone(tmp_path, monkeypatch):
 def test_commands_beside_honcho_mean_its_cluster(has_stopped_cluster, capsys):
     if has_stopped_cluster:
         Path(".zraft/cluster.yaml").write_text(NODES)
-    ways = r"scripts/leader\.sh.*Procfile with -- CMD"
+    ways = r"scripts/leader\.sh.*zraft job reload"
     assert place.file_to_read(None, None).samefile(CHECKOUT)
     with pytest.raises(ConfigError, match=ways):
         place.file_to_change(None, None)
@@ -56,7 +56,7 @@ def test_commands_beside_honcho_mean_its_cluster(has_stopped_cluster, capsys):
         status.status()
     assert capsys.readouterr().out == "none\n"
     show.show()
-    assert "Procfile" in capsys.readouterr().out
+    assert "zraft job reload" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("hooks", ["{leader: {run: ../start.sh, mode: oneshot}}", "{}"])
@@ -74,7 +74,7 @@ def test_job_set_is_advised_only_for_a_run_directory():
 
 def test_status_and_hooks_check_notice_an_edited_sample(capsys):
     SAMPLE.write_text("#!/bin/sh\nsleep 60\n")
-    with pytest.raises(ZraftError, match=r"was edited.*zraft cluster restart"):
+    with pytest.raises(ZraftError, match=r"was edited.*zraft job reload"):
         status.status()
     hooks.check()
     assert "was edited" in capsys.readouterr().out

@@ -52,7 +52,7 @@ def test_only_the_word_for_the_awaited_node_ends_a_block(cluster):
 def test_change_of_the_job_on_one_node_prints_the_way_out(cluster):
     up(cluster, 1)
     (cluster.place / "broken.n1").touch()
-    cluster.run("job", "set", "--force", "--leader-script", "touch new", code=1)
+    cluster.run("job", "set", "--leader-script", "touch new", code=1)
     eventually("the status shows the way out", lambda: "--assume-stopped n1" in said(cluster, "status"))
     assert not (cluster.place / "new").exists()
     assert assume(cluster, "n1") == "n1"

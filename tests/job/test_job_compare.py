@@ -108,11 +108,12 @@ def test_release_is_the_target_of_the_link(tmp_path, cwd, line, name):
 def test_status_is_answered_while_the_disk_hangs(tmp_path, monkeypatch):
     disk = threading.Event()
     monkeypatch.setattr(release_link, "release_name", lambda *_: disk.wait(60) and "r2")
-    link = release_link.ReleaseLink(saved(tmp_path))
-    assert link.hold(b"a", "first", 0)
+    config = saved(tmp_path)
+    link = release_link.ReleaseLink()
+    assert link.hold(config, b"a", "first", 0)
     assert link.finished(1) == []
     assert link.finished(release_link.WAIT_MS_MAX) == [(b"a", "first")]
-    assert link.hold(b"a", "second", 500)
+    assert link.hold(config, b"a", "second", 500)
     assert link.finished(500) == [(b"a", "second")]
     disk.set()
     eventually("the link is read", lambda: link.name == "r2")
@@ -123,7 +124,7 @@ def test_job_restart_names_only_what_it_does_not_apply(tmp_path):
     edited = saved(tmp_path, "exec python3 job.py --new", variables="A=3\n")
     (warning,) = unapplied_edits(edited, answers)
     assert "--new" in warning
-    assert warning.endswith("zraft cluster restart")
+    assert warning.endswith("zraft job reload")
 
 
 def test_lost_env_file_is_to_be_repaired_first(tmp_path):
@@ -134,7 +135,7 @@ def test_lost_env_file_is_to_be_repaired_first(tmp_path):
     assert "repair that file before any restart" in warning
 
 
-def test_edited_sample_needs_a_restart_of_the_nodes(tmp_path):
+def test_edited_sample_needs_a_reload(tmp_path):
     sample = tmp_path / "leader.sh"
     sample.write_text((bundled.DIRECTORY / "leader.sh").read_text())
     config = saved(tmp_path, leader={"run": [str(sample)]})
@@ -142,7 +143,7 @@ def test_edited_sample_needs_a_restart_of_the_nodes(tmp_path):
     assert unapplied_edits(config, answers) == []
     sample.write_text("#!/bin/sh\nsleep 60\n")
     (warning,) = unapplied_edits(config, answers)
-    assert warning.endswith("to make it the job: zraft cluster restart")
+    assert warning.endswith("to make it the job: zraft job reload")
 
 
 def test_advice_for_a_looping_hook_names_the_mode():

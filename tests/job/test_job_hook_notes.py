@@ -163,7 +163,7 @@ def test_start_and_change_print_their_notes_on_standard_error():
         (cluster.place / "current").symlink_to("1")
         write_script(cluster.place / "1/hook")
         pair = ("--leader-mode", "oneshot", "--leader-script", "current/hook", "--follower-script", "current/hook")
-        changed = cluster.run("job", "set", "--force", "--json", *pair)
+        changed = cluster.run("job", "set", "--json", *pair)
         assert topics(changed.stderr) == [OWN_SERVICE, FAILOVER]
         assert f"--cwd {cluster.place}/current" in changed.stderr
         assert json.loads(changed.stdout)["restarted"]

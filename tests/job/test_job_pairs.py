@@ -1,10 +1,8 @@
 """What a start script has started on a real node is stopped, or a command says that it is not."""
 
-import json
 import os
 import shutil
 import signal
-import subprocess
 
 import pytest
 
@@ -171,18 +169,13 @@ def test_cleanup_follows_the_link_if_its_release_is_gone(cluster):
 
 
 @pytest.mark.parametrize("change", [("set", *OTHER), ("remove",)])
-def test_change_prints_a_command_that_stops_what_it_gives_up(cluster, change):
+def test_change_names_a_failed_follower_hook_and_keeps_it_in_its_release(cluster, change):
     cluster.up("--wait", *PAIR, nodes=1)
     busy = break_stop(cluster)
     deploy(cluster, "2")
-    done = cluster.run("job", *change, "--json", code=1)
-    assert json.loads(done.stdout)["given_up"] == [
-        {"node": "n1", "command": "sh stop.sh", "directory": f"{cluster.place}/1"}
-    ]
+    assert f"{cluster.place}/1/stop.sh" in cluster.run("job", *change, code=1).stderr
     busy.unlink()
-    subprocess.run(["sh", "-c", done.stderr.rpartition("To stop it: ")[2]], check=True)
-    assert copies(cluster) == []
-    assert job(cluster, "set", *PAIR)["given_up"] == []
+    eventually("the retry succeeds", lambda: copies(cluster) == [], 60)
 
 
 @pytest.mark.parametrize("is_switched", [False, True])
@@ -192,9 +185,9 @@ def test_repair_of_the_follower_script_succeeds_and_names_what_it_cannot_reach(c
     cluster.run("job", "stop", "--timeout", "2", code=1)
     if is_switched:
         deploy(cluster, "2")
-    given_up = job(cluster, "set", "--cwd", "current", "--follower-script", f"rm -f {COPY}")["given_up"]
+    job(cluster, "set", "--cwd", "current", "--follower-script", f"rm -f {COPY}")
     job(cluster, "stop")
-    assert len(given_up) == len(copies(cluster)) == is_switched
+    assert len(copies(cluster)) == is_switched
     assert bool(cluster.reports()["n1"]["warnings"]) == is_switched
 
 
@@ -215,7 +208,7 @@ def test_node_warns_of_a_service_whose_job_was_removed_while_it_was_down(cluster
     cluster.run("cluster", "down", code=1)
     job(cluster, "remove")
     cluster.up(nodes=1)
-    assert "old service may still be up" in cluster.reports()["n1"]["warnings"][0]
+    assert any("the hook that stops it is gone" in each for each in cluster.reports()["n1"]["warnings"])
 
 
 def test_hook_stop_goes_with_its_job(cluster):
@@ -252,12 +245,11 @@ def test_earlier_holder_is_a_doubt_while_away_and_a_failure_once_back(cluster):
     assert cluster.run("status").stdout.startswith("FAILING")
 
 
-def test_change_without_a_supervisor_advises_a_stop_while_the_pair_runs(cluster):
+def test_change_without_a_supervisor_stops_the_old_service(cluster):
     cluster.up(*PAIR, nodes=1)
     without_supervisor(cluster)
-    assert "zraft job stop" in cluster.run("job", "set", *OTHER).stdout
-    job(cluster, "stop")
-    assert "zraft job stop" not in cluster.run("job", "remove").stdout
+    job(cluster, "set", *OTHER)
+    assert copies(cluster) == []
 
 
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("setpriv"), reason="needs root and setpriv")

@@ -9,7 +9,6 @@ from tests.job.job_trials import job, runs, writing
 from tests.support.awaiting import eventually
 from tests.support.executables import write_script
 from tests.support.ports import free_ports_in_a_row
-from zraft.config.edit import with_value
 
 pytestmark = pytest.mark.processes
 
@@ -54,44 +53,38 @@ def test_change_that_could_have_no_effect_is_refused(cluster):
     assert "zraft hooks resume" in refusal("set", "--grace", "1")
     cluster.run("hooks", "resume")
     text = cluster.file.read_text()
-    cluster.file.write_text(with_value(text, ("storage", "directory"), "elsewhere"))
-    assert "nothing was saved" in refusal("set", "--", "sh", "job.sh", "second")
     cluster.file.write_text(text.replace("first", "edited"))
     assert job(cluster, "set", "--wait", "--", "sh", "job.sh", "edited")["differences"] == []
     assert runs(cluster) == ["first", "edited"]
     assert "the job failed on" in cluster.run("job", "set", "--wait", "--", "false", code=1).stderr
 
 
-def test_host_without_a_supervisor_is_told_what_is_left_to_do(cluster):
+def test_host_without_a_supervisor_applies_a_new_path_and_names_the_other_hosts(cluster):
     port = free_ports_in_a_row(6)
     command = ("--", "sh", "job.sh", "first")
     first = cluster.run("init", "--id", "a", "--listen", f"tcp://127.0.0.1:{port}", "--no-start", "--json", *command)
     cluster.in_foreground([*cluster.command, "node", "run", "--id", "a", "--config", str(cluster.file)])
     eventually("the job runs", lambda: runs(cluster))
-    assert job(cluster, "set", *command)["next_command"] is None
-    for _ in range(2):  # The second time, only the node has the old PATH.
-        assert job(cluster, "set", *command, PATH="/usr/bin:/bin")["next_command"] == "systemctl restart zraft"
+    assert not job(cluster, "set", *command)["changed"]
+    assert job(cluster, "set", *command, PATH="/usr/bin:/bin")["restarted"]
+    assert not job(cluster, "set", *command, PATH="/usr/bin:/bin")["changed"]
     token = json.loads(first.stdout)["token"]
     cluster.run("join", token, "--id", "b", "--dir", "b", "--listen", f"tcp://127.0.0.1:{port + 3}", *command)
     assert [*job(cluster, "remove", "--dir", "b")["still_on"]] == ["a"]
-    assert "could not reach" not in cluster.run("job", "set", "--grace", "2").stderr
-    cluster.run("cluster", "down", "--dir", "b")
-    assert "could not reach b, so the restart" in cluster.run("job", "set", "--grace", "3").stderr
 
 
-def test_drill_is_refused_unless_nothing_changes_and_stopped_nodes_are_started(cluster):
+def test_frozen_node_refuses_a_change_and_a_stopped_node_stays_stopped(cluster):
     cluster.up("--wait", "--", "sleep", "600", nodes=3)
     saved = cluster.file.read_text()
-    for drill, way_on in ((("isolate", "n2"), ("heal",)), (("pause", "n2"), ("resume", "n2"))):
-        cluster.control(*drill)
-        for words in (("set", "--grace", "2"), ("remove",)):
-            assert f"zraft cluster {' '.join(way_on)}" in cluster.run("job", *words, code=2).stderr
-        cluster.run("job", "set", "--grace", "5")
-        cluster.control(*way_on)
+    cluster.control("pause", "n2")
+    for words in (("set", "--grace", "2"), ("remove",)):
+        assert "no answer from n2" in cluster.run("job", *words, code=2).stderr
+    cluster.run("job", "set", "--grace", "5")
+    cluster.control("resume", "n2")
     assert cluster.file.read_text() == saved
     cluster.control("stop", "n2")
-    said = cluster.run("job", "set", "--grace", "2").stdout.splitlines()
-    assert said[:2] == ["Starting stopped nodes: n2", "Restarted 2 nodes to apply the change."]
+    assert cluster.run("job", "set", "--grace", "2").stdout.startswith("Applied on n1 n3.")
+    assert cluster.status()["n2"]["state"] == "stopped"
 
 
 def test_crash_is_the_last_line_and_fails_only_a_wait(cluster):
@@ -107,4 +100,4 @@ def test_job_has_the_variables_of_the_shell_that_started_the_cluster(cluster):
     line = "echo $COLOUR > runs; exec sleep 600"
     said = cluster.run("job", "set", "--wait", "--watch", "0", "--", "sh", "-c", line, COLOUR="second")
     assert runs(cluster) == ["first"] and "variables are not saved" in said.stderr
-    assert said.stdout.splitlines() == [f"Job: sh -c '{line}'", "Restarted n1 to apply the change.", "running on n1"]
+    assert said.stdout.splitlines() == [f"Job: sh -c '{line}'", "Applied on n1.", "running on n1"]

@@ -11,10 +11,9 @@ import pytest
 from tests.support.executables import write_script
 from zraft.cli import commands
 from zraft.cli.common.job_options import JobFlags
-from zraft.cli.job.change_words import old_grace_notes, without_repeated_notes
+from zraft.cli.job.change_words import old_grace_notes
 from zraft.cluster.job import change as job_change
 from zraft.cluster.launch import UpOptions, prepare
-from zraft.cluster.note import Note
 from zraft.config import load
 from zraft.config.edit import with_value
 from zraft.config.effective import report_of
@@ -26,7 +25,6 @@ from zraft.job.bundled import job_mode
 from zraft.job.checking.start_check import check_hooks
 from zraft.job.flags import parse_flags
 from zraft.storage.segments import LOCK_NAME
-from zraft.supervisor.reload import check_scripts
 
 RUN = Path(".zraft")
 FILE = RUN / "cluster.yaml"
@@ -390,17 +388,6 @@ def test_unexpanded_path_is_noted_with_its_source(here):
     of_file, still_of_env = check_hooks(load(FILE))[1]
     assert f"in {here}/job.env are not expanded, so this stays text: ${{PATH}} in TOOLS;" in of_file
     assert still_of_env == of_env
-
-
-def test_warning_is_not_repeated_after_the_restart(here):
-    (here / "job.env").write_text("PATH=$PATH:/opt/tools\n")
-    flags = parse_flags("./a", None, None, "job.env", run_directory=RUN)
-    change = job_change.draft(FILE, flags, (), {}, {})
-    job_change.save(FILE, change)
-    (of_supervisor,) = check_scripts(load(FILE))
-    assert "$PATH" in change.warnings[0] and of_supervisor not in change.warnings
-    others = ["changed log.level", Note("something new")]
-    assert without_repeated_notes([Note(of_supervisor), *others], change) == others
 
 
 @pytest.mark.parametrize("flags", ["--grace 1", "--cwd one", "--follower-timeout 2", "--leader-mode service"])

@@ -62,14 +62,14 @@ def test_each_command_lets_the_task_finish_and_starts_the_job_once(cluster, work
     for command, moves in [
         ("job restart --watch 0", False),
         ("leader --transfer {standby}", True),
-        ("job set --grace 0.25", None),
+        ("job set --grace 0.25", False),
         ("cluster restart {node}", True),
         ("member drain {node}", True),
         ("cluster stop {node}", True),
     ]:
         finish_during(cluster, worker, run, *command.format(node=run.node, standby=standby_of(run)).split())
         previous, run = run, worker.started(after=run)
-        assert moves in (None, run.node != previous.node), command
+        assert moves == (run.node != previous.node), command
         assert worker.runs("start")[-1] == run, command
 
 

@@ -12,7 +12,7 @@ import pytest
 from zraft.node.actor import Actor
 
 NOW = 1_000.0
-TIMED = ["replica", "housekeeping", "stop", "scripts", "clients.restarts", "clients.release_link"]
+TIMED = ["replica", "housekeeping", "stop", "scripts", "clients.reads", "clients.release_link"]
 
 
 @pytest.fixture

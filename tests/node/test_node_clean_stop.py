@@ -26,7 +26,7 @@ class Node:
             publisher=Mock(),
             clock=SimpleNamespace(now_ms=lambda: self.now),
             patience_ms=1_000,
-            scripts_ms=4_000,
+            scripts_ms=lambda: 4_000,
             is_supervised=is_supervised,
         )
 

@@ -41,7 +41,7 @@ from tests.support.executables import write_script
 from tests.support.sandbox import Sandbox
 from zraft.raft.types import NodeId
 from zraft.wire.job_stop import Cleanup
-from zraft.wire.power_off import HolderState
+from zraft.wire.power_off import HOOK_GONE, HolderState
 from zraft.wire.requests import Status
 from zraft.wire.script_lease import RunState
 
@@ -180,7 +180,7 @@ class Witness:
         print(f"{self._number:3} {step.action} ({leader} leads)", flush=True)
         node = nodes[step.target % len(nodes)]
         done = self._act(step.action, node)
-        if len(self._running) < len(NODES):  # A change of the job starts nodes too.
+        if step.action is Action.START_NODE:
             self._find_running()
         if self._settle().office.stop is None:
             self._is_stop_strict = False
@@ -188,8 +188,7 @@ class Witness:
         print(f"      up after {time.monotonic() - began:.1f} s: {_listed(self._copies())}", flush=True)
         error = done.stderr if done and done.returncode else ""
         eventually(lambda: self._violation(error), lambda: not self._violation(error), VERDICT_S)
-        if done and done.stdout and "--json" in done.args:
-            self._remove_given_up(json.loads(done.stdout).get("given_up", []))
+        self._stop_what_no_hook_reaches()
 
     # -- actions -------------------------------------------------------------------------------------------------------
 
@@ -283,10 +282,10 @@ class Witness:
 
     def _job_words(self, action: Action) -> list[str]:
         return {
-            Action.SET_PAIR: ["set", "--json", *self._new_pair()],
-            Action.SET_FOLLOWER: ["set", "--json", *self._new_follower(self._saved_pair() or "nothing")],
-            Action.SET_GRACE: ["set", "--json", "--grace", f"0.{300 + self._number % 100}"],
-            Action.REMOVE: ["remove", "--json"],
+            Action.SET_PAIR: ["set", *self._new_pair()],
+            Action.SET_FOLLOWER: ["set", *self._new_follower(self._saved_pair() or "nothing")],
+            Action.SET_GRACE: ["set", "--grace", f"0.{300 + self._number % 100}"],
+            Action.REMOVE: ["remove"],
             Action.STOP: ["stop", *TIMEOUT],
             Action.START: ["start", "--watch", "0", *TIMEOUT],
         }[action]
@@ -331,12 +330,17 @@ class Witness:
         self._zraft("cluster", "kill", node)
         eventually(f"{node} is back", lambda: pids() - before)
 
-    def _remove_given_up(self, given_up: list[dict[str, str]]) -> None:
-        named = {Copy(each["node"], Path(each["directory"]).name, each["command"].split()[2]) for each in given_up}
-        for copy in self._copies():
-            if copy in named:
-                print(f"      given up, so removed: {copy}")
-                (self._place / "up" / str(copy)).unlink()
+    def _stop_what_no_hook_reaches(self) -> None:
+        """Do what a node asks of the operator if its hook is gone, or runs in another release than the service."""
+        for node, status in self._cluster.statuses(*self._running).items():
+            is_hook_gone = status.condition.follower_failure == HOOK_GONE
+            missed = re.findall(r"may still be up in '.*/(\w+)'", "\n".join(status.warnings))
+            for copy in self._copies() - (set() if is_hook_gone else {self._allowed()}):
+                if copy.node == node and (is_hook_gone or copy.release in missed):
+                    print(f"      no hook reaches it, so removed: {copy}")
+                    (self._place / "up" / str(copy)).unlink()
+            if is_hook_gone:
+                self._zraft("job", "start", "--assume-stopped", node, "--watch", "0", *TIMEOUT)
 
     def _judge_power_offs(self, killed: NodeId | None) -> None:
         """Check that each new run of the power-off hook was needed, and end the copies of its target."""
@@ -390,10 +394,12 @@ class Witness:
         return leader if has_started and holders == [leader.node] else None
 
     def _is_blocked(self, leader: Status) -> bool:
-        """Return whether the leader waits for a stop script that will keep failing."""
+        """Return whether the leader waits for a stop script that will keep failing, or is gone."""
         holder = leader.office.power_off
         if holder is None or holder.state != HolderState.STOP_FAILED:
             return False
+        if holder.failure == HOOK_GONE:
+            return True
         is_broken = (self._place / "busy" / holder.node).exists()
         has_copy = any(copy.node == holder.node for copy in self._copies())
         return is_broken and has_copy and holder.node in self._running

@@ -197,24 +197,18 @@ def place():
 
 @pytest.fixture
 def job_set(place, monkeypatch, capsys):
-    """Return a function that runs a command on five supervised nodes, whose restarts take no time."""
+    """Return a function that runs a command on five supervised nodes, which take a job at once."""
     monkeypatch.chdir(place)
     for name in [name for name in os.environ if name.startswith("ZRAFT_")]:
         monkeypatch.delenv(name)
     prepare(UpOptions(nodes=5, directory=Path(".zraft")), {"PATH": os.environ["PATH"]}, lambda _: True).lock.release()
     names = [f"n{number}" for number in range(1, 6)]
 
-    def restart(file, change, settings, on_restart):
-        editor.job_change.save(file, change)
-        for name in names:
-            on_restart(name)
-        return []
-
     monkeypatch.setattr(streams, "wraps_messages", False)
     monkeypatch.setattr(editor, "listens", lambda endpoint: not endpoint.endswith("client"))
-    monkeypatch.setattr(editor.Editor, "_check_before_restart", lambda *_: dict.fromkeys(names, "running"))
-    monkeypatch.setattr(editor.job_change, "save_and_restart", restart)
-    monkeypatch.setattr(editor.job_change, "old_services", lambda *_: [])
+    monkeypatch.setattr(editor.Editor, "_next_command", lambda *_: None)
+    monkeypatch.setattr(editor.Reload, "request", lambda *_: names)
+    monkeypatch.setattr(editor.Reload, "wait", lambda *_: None)
 
     def run(command, statuses):
         monkeypatch.setattr(editor, "await_run", lambda *_: (awaited_run(statuses, 60_000), statuses))

@@ -1,6 +1,7 @@
 """``zraft job restart`` at a node. In virtual time."""
 
 import threading
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -16,8 +17,8 @@ from zraft.errors import ZraftError
 from zraft.hooks.deciding.health_check import CheckSettings, CheckState
 from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.programs import Program
-from zraft.node import job_restart
-from zraft.node.job_restart import Releases, read_release
+from zraft.node.background_reads import BackgroundReads
+from zraft.node.job_restart import REREAD_MS_MAX, Releases, read_release
 from zraft.raft.types import Role
 from zraft.system.descriptors import is_readable
 from zraft.wire.requests import HooksPause, HooksRestart, Outcome
@@ -150,22 +151,22 @@ def test_start_script_without_a_process_has_nothing_to_restart(left, is_refused)
     assert hooks.leader_hook.is_start_script is is_refused
 
 
-def test_file_system_that_hangs_refuses_the_restart_and_blocks_nothing(monkeypatch):
+def test_file_system_that_hangs_refuses_the_restart_and_blocks_nothing():
     answers = threading.Event()
-    monkeypatch.setattr(job_restart, "read_release", lambda config: answers.wait() and job_restart.Release())
-    checks = job_restart.ReleaseChecks(None)
-    found = []
-    checks.begin(found.append, 0)
-    checks.begin(found.append, 0, job_restart.REREAD_MS_MAX)
-    checks.finish(999)
-    assert not found and checks.deadline == 1_000
-    checks.finish(1_000)
-    assert "within 1 s" in found.pop().error and checks.deadline == 4_000
-    checks.finish(4_000)
-    assert "within 4 s" in found.pop().error
+    reads = BackgroundReads()
+    found, refusals = [], []
+    begin = partial(reads.begin, answers.wait, found.append, refusals.append)
+    begin(0)
+    begin(0, REREAD_MS_MAX)
+    reads.finish(999)
+    assert not refusals and reads.deadline == 1_000
+    reads.finish(1_000)
+    assert "within 1 s" in refusals.pop() and reads.deadline == 4_000
+    reads.finish(4_000)
+    assert "within 4 s" in refusals.pop()
     answers.set()
-    checks.begin(found.append, 5_000)
+    begin(5_000)
     while not found:
-        assert is_readable(checks.fileno(), 60), "the loop is woken"
-        checks.finish(5_000)
-    assert (found, checks.deadline) == ([job_restart.Release()], float("inf"))
+        assert is_readable(reads.fileno(), 60), "the loop is woken"
+        reads.finish(5_000)
+    assert (found, refusals, reads.deadline) == ([True], [], float("inf"))

@@ -1,56 +1,15 @@
-"""Which changes of a job leave a service behind."""
+"""The command that zraft prints for a service that a node has left up."""
 
 import json
 import subprocess
 
 import pytest
-from msgspec.structs import replace
 
 from tests.support.executables import write_script
-from zraft.cluster.job.old_services import Fate, left_behind, stop_advice
-from zraft.config import HookProgram, Hooks
+from zraft.cluster.job.stop_command import stop_advice
 from zraft.config.effective import Report, Setting, settings_of
-from zraft.config.loading import load, load_file_alone
+from zraft.config.loading import load
 from zraft.hooks.programs import VARIABLES, RunContext, hook_settings, run_order
-
-DEBT = {"job": 1, "is_lasting": True, "links": '{"/srv/current": "/srv/1"}'}
-
-
-def report(leader="/start", follower="/stop", mode="oneshot", debts=()):
-    hooks = Hooks(
-        leader=leader and HookProgram((leader,), mode),
-        follower=follower and HookProgram((follower,), cwd="/srv/current"),
-    )
-    settings = load_file_alone(
-        "/srv/cluster.yaml", "nodes: [{id: n1, peer: 'tcp://h:1', client: 'tcp://h:2', events: 'tcp://h:3'}]"
-    )
-    return Report(settings.path, settings_of(replace(settings, hooks=hooks)), debts_at_start=debts)
-
-
-@pytest.mark.parametrize(
-    ("old", "new", "fates"),
-    [
-        (report(), report("/a", "/b", debts=[DEBT]), [Fate.GIVEN_UP]),
-        (report(), report(None, None, debts=[DEBT]), [Fate.GIVEN_UP]),
-        (report(), report(follower=None, debts=[DEBT]), [Fate.GIVEN_UP]),
-        (report(), report("/a", debts=[DEBT]), [Fate.RETRIED]),
-        (report(), report("/a", "/b"), []),
-        (report(), report(debts=[DEBT]), []),
-        (report(), report(follower="/b", debts=[DEBT | {"links": ""}]), []),
-        (report(), report(follower="/b", debts=[DEBT]), [Fate.MISSED]),
-        (report(mode="service"), report("/a", "/b", debts=[{}]), []),
-        (report(mode=None), report("/a", "/b", debts=[{"job": 1}]), []),
-    ],
-)
-def test_only_a_debt_of_a_replaced_pair_counts(old, new, fates):
-    found = [*left_behind({"n1": old}, {"n1": new}, new, 3)]
-    assert [(each.fate, each.directory) for each in found] == [(fate, "/srv/1") for fate in fates]
-    assert [each.command for each in found] == ["/stop follower follower n1"] * len(fates)
-
-
-def test_silent_node_is_not_taken_for_clean():
-    assert [each.fate for each in left_behind({"n1": report()}, {}, report(None, None), 3)] == [Fate.UNKNOWN]
-
 
 SHOW = (
     """printf '%s\\n' "$#" "$@" "$PWD"\nenv | grep ^ZRAFT_ | sort # A comment must not hide the rest of the command."""
@@ -103,3 +62,9 @@ def test_advised_command_passes_on_how_to_find_the_cluster(tmp_path):
     found = {"discovery.dns": Setting("zraft.local", "ZRAFT_DISCOVERY_DNS")}
     advice = stop_advice("n1", Report(settings.path, settings_of(settings) | found), "", 7)
     assert " ZRAFT_DISCOVERY_DNS=zraft.local " in advice
+
+
+def test_advised_command_runs_in_the_release_of_the_run(tmp_path):
+    settings = configured(tmp_path, {"follower": {"run": "/srv/current/stop", "cwd": "/srv/current"}}, {})
+    advice = stop_advice("n1", Report(settings.path, settings_of(settings)), '{"/srv/current": "/srv/1"}', 7)
+    assert advice.startswith("To stop it: (cd /srv/1 && ") and advice.endswith(" /srv/1/stop follower follower n1 7)")
