@@ -387,7 +387,7 @@ class HookScheduler:
         self.node_condition.continue_after(before)
         self.life.advance(Observed(now_ms))
         is_awaited = self.cleanups.debts.owed and (new.needs_clean_stop or new.blocks("stop"))
-        orders: list[ScriptOrder] = [] if is_awaited else [{"kind": "forget"}]
+        orders: list[ScriptOrder] = [{"kind": "relink" if is_awaited else "forget"}]
         if has_cleaned_up and new.programs.get("follower") == old.programs.get("follower"):
             self.role_hooks.has_tried_cleanup = True
             return orders
