@@ -19,6 +19,7 @@ nodes:
 #   follower: {run: ../stop.sh, cwd: .., inherit_env: true}  # Stops it. Must also succeed if the service is not running.
 # Each node runs stop.sh when it starts, so stop only that node's copy: put $ZRAFT_NODE in the name of the pid file.
 # With inherit_env, a hook gets the variables of your shell, and under honcho those of .env.
+# To apply an edit of this section to running nodes: zraft job reload
 hooks:
   leader: {run: ../scripts/leader.sh, inherit_env: true}
   follower: {run: ../scripts/follower.sh, inherit_env: true}

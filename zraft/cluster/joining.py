@@ -129,7 +129,8 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
     for line in (*replaced, *surprises):
         note(line)
     if text != old_text and ask_statuses(settings, [own.id])[own.id] is not None:
-        note(f"the new flags are saved in {file}; {own.id} runs without them until its restart: zraft cluster restart")
+        command = "zraft cluster restart" if choice.machines or priority != own.priority else "zraft job reload"
+        note(f"the new flags are saved in {file}; {own.id} runs without them until you run: {command}")
     old_ips = Job.of(settings.hooks).ips
     settings = config.load(file, env=machine.environment)
     if dropped := [each for each in old_ips if each not in Job.of(settings.hooks).ips]:

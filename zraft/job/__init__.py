@@ -25,7 +25,7 @@ The first two lie in `zraft.config`, because the loader applies flags. The steps
 -------
 Each host has its own job, in the section ``hooks`` of ``cluster.yaml``. It is not in the Raft log, since the code is
 not there either. So hosts can differ, and a node can run with an older job than its file has; `compare` finds both.
-`zraft.cluster.job.change` saves the change, and restarts the nodes, which read the file only at their start. `saving`
+`zraft.cluster.job.change` saves the change, and `zraft.node.job_reload` applies it to a running node. `saving`
 and `start_notes` serve the commands that start a node, and `saved_job` shows what is saved. `set_line`
 turns that into flags again.
 

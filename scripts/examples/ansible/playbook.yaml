@@ -61,13 +61,12 @@
             cmd: "{{ zraft }} join --id {{ inventory_hostname }} --listen {{ listen }} --timeout 60"
             stdin: "{{ token.stdout }}"
 
-    # While one node is down, the restart of another would cost the cluster its majority.
-    - name: Check that the node serves before any is restarted
+    - name: Check that the node serves
       ansible.builtin.command: "{{ zraft }} health --ready --timeout 60"
       check_mode: false
       changed_when: false
 
-# A change restarts the node, so the hosts take turns. If one fails, the playbook ends before it touches the next.
+# The hosts take turns. If one fails, the playbook ends before it touches the next.
 - name: Give each host the job
   hosts: zraft
   gather_facts: false
@@ -86,17 +85,6 @@
         PATH: "{{ job_path }}"
       register: saved
       changed_when: saved.rc == 0 and (saved.stdout | from_json).changed
-
-    # If systemd runs the node, job set only saves the job, and names the command that applies it.
-    - name: Restart a node of systemd
-      when: (saved.stdout | from_json).next_command is match("systemctl ")
-      become: true
-      ansible.builtin.command: "{{ (saved.stdout | from_json).next_command }}"
-
-    - name: Check that the node serves
-      ansible.builtin.command: "{{ zraft }} health --ready --timeout 60"
-      check_mode: false
-      changed_when: false
 
 - name: Deploy the release
   hosts: zraft
