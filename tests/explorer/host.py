@@ -439,7 +439,7 @@ class Host:
             self._queues[-1].finish(finish["seq"], finish["grace_ms"])
         elif order["kind"] == "forget":
             self._queues[-1].leases.forget_cleanups()
-        else:
+        elif order["kind"] == "end":
             self._queues[-1].end_leader("end")
         self._run_guards()
 

@@ -242,7 +242,7 @@ class ListGuard:
             self._queue.finish(order["seq"], order["grace_ms"])
         elif order["kind"] == "forget":
             self._queue.leases.forget_cleanups()
-        else:
+        elif order["kind"] == "end":
             self._queue.end_leader("end")
         self._turn()
 

@@ -41,7 +41,8 @@ def new_debt(settings: HookSettings) -> Debt:
     if not (cleaner or is_oneshot or lacks_mode):
         return Debt()
     is_optional = settings.has_opted_out and not settings.retries("follower")
-    job, cleanup = _checksum(settings, "leader"), _checksum(settings, cleaner)
+    job = _checksum(settings, "leader")
+    cleanup = _checksum(settings, cleaner)
     return Debt(job, cleaner, cleanup, is_lasting=is_oneshot, is_optional=is_optional)
 
 

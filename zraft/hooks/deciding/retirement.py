@@ -72,7 +72,8 @@ class Retirement:
     @property
     def _passes_failure_on(self) -> bool:
         """Whether the new job may take over a failed cleanup: it repairs the hook, or that hook has opted out."""
-        old, new = self._settings, self.successor
+        old = self._settings
+        new = self.successor
         if new is None:
             return False
         is_repair = new.programs.get("leader") == old.programs.get("leader") and bool(cleaners_of(new))

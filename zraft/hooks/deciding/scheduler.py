@@ -376,9 +376,11 @@ class HookScheduler:
 
     def change_job(self, debts: tuple[Debt, ...], now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Continue with the new job, which begins with `debts`, as at a start; return its first orders."""
-        old, new = self.settings, self.retirement.successor
+        old = self.settings
+        new = self.retirement.successor
         assert new is not None and self.retirement.is_over, "the old job is not over"
-        before, served_term = self.node_condition, self.life.term
+        before = self.node_condition
+        served_term = self.life.term
         has_cleaned_up = self.role_hooks.has_tried_cleanup and not (self.role_hooks.cleanup_failure or debts)
         rebooted_term = 0 if served_term else old.rebooted_term
         new = replace(new, debts=debts, job_term=served_term or old.job_term, rebooted_term=rebooted_term)
