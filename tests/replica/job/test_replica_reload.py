@@ -337,3 +337,50 @@ def test_cleanup_whose_failures_are_ignored_is_never_lost():
     hosts = cluster(1, leader("/start") | follower("/stop", OnFailure.IGNORE))
     restart_with(hosts, NEW)
     assert hosts.starts == ["n1"]
+
+
+def test_lost_cleanup_is_recorded_for_the_next_start(hosts):
+    restart_with(hosts, NEW)
+    ended = [each.data for each in hosts["n1"].events if each.kind == "hook" and each.data["state"] == "ended"]
+    assert [debt["cleaner"] for debt in ended[-1]["owed"]] == ["follower"]
+
+
+def test_new_job_knows_which_terms_are_served_or_excused(hosts):
+    n1 = hosts["n1"]
+    term = n1.term
+    n1.guard.failing = ("follower",)
+    reload(hosts, NEW, "n1")
+    hosts.run(1_000)
+    hosts.call(n1, AssumeStopped(0, "n1", term))
+    assert has_job(n1, NEW)
+    assert (n1.scheduler.life.term, n1.replica.placement.condition.excused_term) == (term, term)
+
+
+def test_repeated_request_retries_the_old_hook_at_once(hosts):
+    n1 = hosts["n1"]
+    n1.guard.failing = ("follower",)
+    reload(hosts, NEW)
+    hosts.run(LONG_MS)
+    n1.guard.failing = ()
+    reload(hosts, NEW, "n1")
+    hosts.until(lambda: hosts.starts, "the new job starts", 1_000)
+
+
+def test_operator_cannot_give_up_a_job_that_is_finishing():
+    hosts = cluster(pair=leader("/serve"))
+    n1 = hosts["n1"]
+    n1.scheduler.settings = replace(n1.scheduler.settings, stop_grace_ms=60_000)
+    n1.replica.lease_holder.restart()
+    n1.turn()
+    reload(hosts, NEW)
+    assert hosts.call(n1, AssumeStopped(0, "n1")).message == "the job waits for no node"
+
+
+def test_earlier_reboot_excuses_no_cleanup_of_a_later_run():
+    hosts = cluster(1)
+    restart_with(hosts, OLD, rebooted_term=hosts["n1"].term)
+    assert hosts.starts == ["n1"]
+    hosts["n1"].guard.failing = ("follower",)
+    reload(hosts, OLD | follower("/repaired"))
+    hosts.run(LONG_MS)
+    assert hosts.starts == ["n1"] and hosts["n1"].replica.placement.condition.owes_cleanup
