@@ -159,7 +159,7 @@ LONG = (
         Mode.ANY, ticks=2, faults=0, terms=2, finishes=1, blocks=True, purpose=(*_PARKED, Situation.CUT_BY_DEADLINE)
     ),
     RELOAD._replace(ticks=4, change=Change.CLEAN_STOP, purpose=(*_RELOADS, *_HANDOVERS)),
-    RELOAD._replace(mode=Mode.ONESHOT, ticks=5, change=Change.REPAIR, purpose=(*_RELOADS, *_HANDOVERS)),
+    RELOAD._replace(mode=Mode.ONESHOT, ticks=4, change=Change.REPAIR, purpose=(*_RELOADS, *_HANDOVERS)),
     RELOAD._replace(ticks=2, reloads=2, purpose=(*_RELOADS, *_HANDOVERS, Situation.CALLED_OFF)),
     DAEMON._replace(ticks=2, reloads=1, has_operator=True, purpose=(Situation.RELOAD_BY_WORD,)),
     RELOAD._replace(terms=3, purpose=_RELOADS),
