@@ -29,11 +29,11 @@ def start(cluster, worker, *flags):
     return worker.started()
 
 
-def await_progress(command, run):
+def await_progress(command, run, cause="a shutdown"):
     lines = []
     for line in command.stdout:
         lines.append(line)
-        if f"the job is finishing on {run.node} before a shutdown" in line and "s of 300 s" in line:
+        if f"the job is finishing on {run.node} before {cause}" in line and "s of 300 s" in line:
             return
     pytest.fail("".join(lines))
 
@@ -66,7 +66,7 @@ def test_down_in_a_pause_waits_for_the_job_on_a_follower(cluster, worker):
 def test_down_during_the_removal_of_the_stop_grace_starts_no_job(cluster, worker):
     run = start(cluster, worker)
     with cluster.sandbox.running("job", "set", "--stop-grace", "none") as change:
-        await_progress(change, run)
+        await_progress(change, run, "a change of the job")
         with cluster.sandbox.running("cluster", "down") as down:
             await_progress(down, run)
             worker.keeps_working(run)

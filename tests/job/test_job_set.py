@@ -77,14 +77,21 @@ def test_frozen_node_refuses_a_change_and_a_stopped_node_stays_stopped(cluster):
     cluster.up("--wait", "--", "sleep", "600", nodes=3)
     saved = cluster.file.read_text()
     cluster.control("pause", "n2")
-    for words in (("set", "--grace", "2"), ("remove",)):
-        assert "no answer from n2" in cluster.run("job", *words, code=2).stderr
+    assert "no answer from n2" in cluster.run("job", "remove", code=2).stderr
     cluster.run("job", "set", "--grace", "5")
     cluster.control("resume", "n2")
     assert cluster.file.read_text() == saved
     cluster.control("stop", "n2")
     assert cluster.run("job", "set", "--grace", "2").stdout.startswith("Applied on n1 n3.")
     assert cluster.status()["n2"]["state"] == "stopped"
+
+
+def test_change_waits_for_a_node_that_is_starting(cluster):
+    cluster.up("--wait", "--", "sleep", "600", nodes=1)
+    killed = cluster.status()["n1"]["pid"]
+    cluster.control("kill", "n1")
+    eventually("n1 has a new process", lambda: cluster.status()["n1"]["pid"] not in (None, killed))
+    assert job(cluster, "set", "--grace", "2")["restarted"]
 
 
 def test_crash_is_the_last_line_and_fails_only_a_wait(cluster):

@@ -21,7 +21,7 @@ def reload(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     """
     from zraft.admin.job.kills import Kills  # noqa: PLC0415 - the other commands start faster without these
     from zraft.client.transport.status import ask_all  # noqa: PLC0415
-    from zraft.cluster.job.reload import Reload  # noqa: PLC0415
+    from zraft.cluster.job.reload import Reload, after_starts  # noqa: PLC0415
     from zraft.cluster.local_records import LocalRecords  # noqa: PLC0415
     from zraft.cluster.run_directory import with_recorded_control  # noqa: PLC0415
     from zraft.config.environment import read_text  # noqa: PLC0415
@@ -31,7 +31,7 @@ def reload(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     if not settings.path:
         raise ConfigError("there is no configuration file to reload; name it with --config")
     text = read_text(Path(settings.path), "the configuration")
-    nodes = Reload(*ask_all(settings, settings=True))
+    nodes = after_starts(lambda: Reload(*ask_all(settings, settings=True)))
     nodes.check()
     if silent := nodes.silent_nodes():
         raise ConfigError(f"nothing was changed, since there is no answer from {' '.join(silent)}; see zraft status")

@@ -31,6 +31,8 @@ from zraft.system.clock import monotonic
 from zraft.wire.requests import JobReload, Outcome, Status
 
 _ANSWER_S = 5.0
+_START_S = 10.0
+"""How long a node that has a process, but does not answer, may still be starting."""
 _POLL_S = 0.05
 _NOTICEABLE_MS = 1_000
 """A job that has been finishing for so long gets a note."""
@@ -45,14 +47,14 @@ class Reload:
 
     def __init__(self, settings: Config, answers: drift.Answers) -> None:
         self._settings = settings
-        self._answers = answers
+        self.answers = answers
         self.reports = drift.local_reports(settings, answers)
         self._statuses = {name: status for name in self.reports if (status := answers[name])}
         self.is_supervised = listens(settings.supervisor.control)
 
     def check(self) -> None:
         """Raise `ConfigError` if the nodes cannot take a job now."""
-        if any(self._answers.values()) and job_state(self._answers).is_paused:
+        if any(self.answers.values()) and job_state(self.answers).is_paused:
             raise ConfigError("hooks are paused, so no job is ended or started; first run zraft hooks resume")
         for name, status in self._statuses.items():
             if status.version != __version__:
@@ -63,7 +65,7 @@ class Reload:
 
     def silent_nodes(self) -> list[NodeId]:
         """Return the nodes of this host that have a process, but have not answered."""
-        unanswered = [node.id for node in self._settings.nodes if self._answers.get(node.id) is None]
+        unanswered = [node.id for node in self._settings.nodes if self.answers.get(node.id) is None]
         if unanswered and self.is_supervised:
             rows = rows_of(self._settings)
             return [name for name in unanswered if name in rows and rows[name]["pid"] is not None]
@@ -124,6 +126,14 @@ class Reload:
                 has_noted = True
                 note(sentence)
             time.sleep(_POLL_S)  # The change is part of the status.
+
+
+def after_starts(ask: Callable[[], Reload]) -> Reload:
+    """Return the nodes that `ask` finds, once those that are just starting, as after a crash, answer."""
+    until = monotonic() + _START_S
+    while (nodes := ask()).silent_nodes() and monotonic() < until:
+        time.sleep(_POLL_S)
+    return nodes
 
 
 def _is_locked(settings: Config, node: NodeId) -> bool:
