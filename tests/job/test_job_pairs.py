@@ -185,7 +185,8 @@ def test_repair_of_the_follower_script_succeeds_and_names_what_it_cannot_reach(c
     cluster.run("job", "stop", "--timeout", "2", code=1)
     if is_switched:
         deploy(cluster, "2")
-    job(cluster, "set", "--cwd", "current", "--follower-script", f"rm -f {COPY}")
+    said = cluster.run("job", "set", "--cwd", "current", "--follower-script", f"rm -f {COPY}").stderr
+    assert (f"may still be up in '{cluster.place}/1'" in " ".join(said.split())) == is_switched
     job(cluster, "stop")
     assert len(copies(cluster)) == is_switched
     assert bool(cluster.reports()["n1"]["warnings"]) == is_switched

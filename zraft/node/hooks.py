@@ -39,7 +39,7 @@ from zraft.replica.replica import Replica
 from zraft.system.links import left_releases
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.events import Publisher
-from zraft.wire.fitness import lost_hook_warning
+from zraft.wire.fitness import MISSED_RELEASE, lost_hook_warning
 from zraft.wire.requests import FloatingIpView
 from zraft.wire.script_exit import ExitReason
 from zraft.wire.script_lease import HostLoss
@@ -94,7 +94,7 @@ def warn_of_debts(scheduler: HookScheduler, missed_release: str) -> None:
         logger.error("{}", lost_hook_warning(scheduler.settings.node))
     if missed_release:
         scheduler.cleanups.missed_release = (
-            f"the service may still be up in {missed_release!r}, since a changed follower hook follows the link;"
+            f"{MISSED_RELEASE} {missed_release!r}, since a changed follower hook follows the link;"
             " stop it yourself. This warning ends when the node restarts, or its job changes"
         )
         logger.warning("{}", scheduler.cleanups.missed_release)

@@ -28,6 +28,7 @@ from zraft.storage.segments import LOCK_NAME
 from zraft.supervisor.control import ControlClient, listens
 from zraft.system import file_lock
 from zraft.system.clock import monotonic
+from zraft.wire.fitness import MISSED_RELEASE
 from zraft.wire.requests import JobReload, Outcome, Status
 
 _ANSWER_S = 5.0
@@ -109,7 +110,8 @@ class Reload:
 
     def wait(self, nodes: Iterable[NodeId], note: Callable[[str], None]) -> None:
         """Wait until these nodes have the new job; raise `ZraftError` if one keeps the old job."""
-        nodes = [*nodes]
+        changed = [*nodes]
+        nodes = changed
         stopping_ms = max((reported_job(self.reports[name]).hooks().stopping_ms for name in nodes), default=0)
         until = monotonic() + stopping_ms / 1_000 + 2 * OBSTACLE_S
         blocked_since = inf
@@ -126,6 +128,9 @@ class Reload:
                 has_noted = True
                 note(sentence)
             time.sleep(_POLL_S)  # The change is part of the status.
+        if changed:
+            for warning in _missed_releases(ask_statuses(self._settings, changed)):
+                note(warning)
 
 
 def after_starts(ask: Callable[[], Reload]) -> Reload:
@@ -168,6 +173,12 @@ def _finishing(statuses: drift.Answers) -> str:
         if finishing and finishing.elapsed_ms >= _NOTICEABLE_MS:
             return finishing_sentence(name, finishing)
     return ""
+
+
+def _missed_releases(statuses: drift.Answers) -> list[str]:
+    """Return the warnings of the nodes whose new follower hook cannot reach the old service."""
+    warnings = ((name, text) for name, status in statuses.items() if status for text in status.warnings)
+    return [f"{name}: {text}" for name, text in warnings if text.startswith(MISSED_RELEASE)]
 
 
 def _obstacle(name: NodeId, status: Status | None) -> str:
