@@ -119,7 +119,7 @@ def test_two_hosts_in_the_layout_of_a_deployment():
         keys = json.loads(cluster.run("job", "status", "--json").stdout)
         assert keys["differences"] == [{"aspect": "release", "groups": [["a"], ["b"]]}]
         (root / "a" / FILE).write_text((root / "a" / FILE).read_text().replace("sleep 600", "sleep 601"))
-        assert "to apply the file: zraft cluster restart" in cluster.run("job", "restart", "--watch", "0").stderr
+        assert "to apply the file: zraft job reload" in cluster.run("job", "restart", "--watch", "0").stderr
         del cluster.environment["ZRAFT_CONFIG"]
 
         write_script(root / "sleep")
