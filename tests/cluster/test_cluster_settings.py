@@ -189,7 +189,7 @@ def test_init_and_a_repeated_join_keep_what_they_were_given(clusters: Cluster) -
         "ZRAFT_HOOKS_GRACE_MS: not saved" in clusters.run(*join, "--priority", "0", ZRAFT_HOOKS_GRACE_MS="4000").stderr
     )
     assert "--bind" in clusters.run(*join, "--bind", "127.0.0.1", code=2).stderr
-    assert "cluster restart" in clusters.run(*join, "--leader-script", "/usr/bin/true", "--leader-mode", "any").stderr
+    assert "job reload" in clusters.run(*join, "--leader-script", "/usr/bin/true", "--leader-mode", "any").stderr
     edit(clusters, {"limits.value_bytes_max": 3000}, "b")
     assert "runs with" not in clusters.run("status", "--dir", "a").stdout, "that is the file of another host"
     clusters.run("cluster", "restart", "--dir", "b")
