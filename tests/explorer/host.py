@@ -613,7 +613,7 @@ class Node:
             self._host.job_changes()
             self.has_new_job = self._host.is_edited
             self.has_reloaded = True
-            self.lease.change_job(debts)
+            self.lease.change_job()
 
     def _end_of_wait(self, term: Term) -> Situation:
         """Return what has ended the wait for the other host's lease of `term`."""

@@ -110,9 +110,9 @@ def test_new_run_hides_a_failed_cleanup_only_in_the_same_release(release, to_rep
 
 
 @pytest.mark.parametrize(
-    ("changed", "followed"), [(["leader"], links(1)), (["follower"], ""), (["leader", "follower"], "")]
+    ("changed", "followed"), [(["leader"], links(1)), (["follower"], links(1)), (["leader", "follower"], "")]
 )
-def test_only_an_unchanged_cleanup_follows_the_old_links(changed, followed):
+def test_cleanup_follows_the_old_links_unless_both_hooks_are_replaced(changed, followed):
     node = Node()
     node.start(1)
     node.restart(PAIR | dict.fromkeys(changed, Program(("/other",), mode=Mode.ONESHOT)))

@@ -179,17 +179,26 @@ def test_change_names_a_failed_follower_hook_and_keeps_it_in_its_release(cluster
 
 
 @pytest.mark.parametrize("is_switched", [False, True])
-def test_repair_of_the_follower_script_succeeds_and_names_what_it_cannot_reach(cluster, is_switched):
+def test_repair_of_the_follower_script_reaches_the_service_in_its_release(cluster, is_switched):
     cluster.up("--wait", *PAIR, nodes=1)
     break_stop(cluster)
     cluster.run("job", "stop", "--timeout", "2", code=1)
     if is_switched:
         deploy(cluster, "2")
-    said = cluster.run("job", "set", "--cwd", "current", "--follower-script", f"rm -f {COPY}").stderr
-    assert (f"may still be up in '{cluster.place}/1'" in " ".join(said.split())) == is_switched
+    job(cluster, "set", "--cwd", "current", "--follower-script", f"rm -f {COPY}")
     job(cluster, "stop")
-    assert len(copies(cluster)) == is_switched
-    assert bool(cluster.reports()["n1"]["warnings"]) == is_switched
+    assert copies(cluster) == []
+
+
+def test_repair_that_only_the_new_release_has_blocks_until_the_old_one_has_it_too(cluster):
+    cluster.up("--wait", *PAIR, nodes=1)
+    break_stop(cluster)
+    deploy(cluster, "2")
+    (cluster.place / "2" / "repaired.sh").write_text(f"rm -f {COPY}\n")
+    cluster.run("job", "set", "--cwd", "current", "--follower-script", "sh repaired.sh", "--wait", code=1)
+    assert copies(cluster) == ["n1-1"]
+    shutil.copy(cluster.place / "2" / "repaired.sh", cluster.place / "1")
+    eventually("the retry succeeds", lambda: copies(cluster) == ["n1-2"], 60)
 
 
 def test_repaired_script_stays_in_the_release_when_the_link_is_switched_later(cluster):

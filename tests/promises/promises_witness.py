@@ -331,16 +331,15 @@ class Witness:
         eventually(f"{node} is back", lambda: pids() - before)
 
     def _stop_what_no_hook_reaches(self) -> None:
-        """Do what a node asks of the operator if its hook is gone, or runs in another release than the service."""
+        """Do what a node asks of the operator if its hook is gone."""
         for node, status in self._cluster.statuses(*self._running).items():
-            is_hook_gone = status.condition.follower_failure == HOOK_GONE
-            missed = re.findall(r"may still be up in '.*/(\w+)'", "\n".join(status.warnings))
-            for copy in self._copies() - (set() if is_hook_gone else {self._allowed()}):
-                if copy.node == node and (is_hook_gone or copy.release in missed):
+            if status.condition.follower_failure != HOOK_GONE:
+                continue
+            for copy in self._copies():
+                if copy.node == node:
                     print(f"      no hook reaches it, so removed: {copy}")
                     (self._place / "up" / str(copy)).unlink()
-            if is_hook_gone:
-                self._zraft("job", "start", "--assume-stopped", node, "--watch", "0", *TIMEOUT)
+            self._zraft("job", "start", "--assume-stopped", node, "--watch", "0", *TIMEOUT)
 
     def _judge_power_offs(self, killed: NodeId | None) -> None:
         """Check that each new run of the power-off hook was needed, and end the copies of its target."""

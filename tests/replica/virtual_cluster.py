@@ -217,7 +217,7 @@ class VirtualNode:
         while self.guard.reports:
             self.replica.guard_reported(guard_report(self.guard.reports.pop(0)))
         if self.replica.lease_holder.may_change_job:
-            self.replica.placement.change_job(self.scheduler.cleanups.debts.all)
+            self.replica.placement.change_job()
         self.replica.turn()
 
 

@@ -14,8 +14,6 @@ from zraft.config import Config
 from zraft.config.effective import Report
 from zraft.config.job.definition import Job
 from zraft.errors import StorageError
-from zraft.hooks.cleanup_settings import new_debt
-from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.previous_runs import (
     LateReport,
@@ -36,10 +34,9 @@ from zraft.raft.types import NodeId, Term
 from zraft.replica import log_text
 from zraft.replica.environment import Guard
 from zraft.replica.replica import Replica
-from zraft.system.links import left_releases
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.events import Publisher
-from zraft.wire.fitness import MISSED_RELEASE, lost_hook_warning
+from zraft.wire.fitness import lost_hook_warning
 from zraft.wire.requests import FloatingIpView
 from zraft.wire.script_exit import ExitReason
 from zraft.wire.script_lease import HostLoss
@@ -57,47 +54,14 @@ def new_scheduler(
         logger.warning(
             "{} records of earlier hook runs cannot be read; assuming that a cleanup is pending", past.unreadable
         )
-    debts, missed_release = inherited_debts(past.debts, settings)
     rebooted = rebooted_term(config.data_directory(node_id), term, is_needed=settings.needs_clean_stop)
     rebooted = rebooted if past.term <= rebooted else 0
     scheduler = HookScheduler(
-        replace(settings, interrupted=past.interrupted, debts=debts, rebooted_term=rebooted, job_term=past.term)
+        replace(settings, interrupted=past.interrupted, debts=past.debts, rebooted_term=rebooted, job_term=past.term)
     )
-    warn_of_debts(scheduler, missed_release)
-    return scheduler
-
-
-def inherited_debts(earlier: Iterable[Debt], settings: HookSettings) -> tuple[tuple[Debt, ...], str]:
-    """Return the pending cleanups for these settings, and a release that a changed cleanup hook misses, if any.
-
-    A debt's `links` record where symbolic links such as ``current`` pointed at the start of its run, and so in which
-    *release* (directory of a deployment) it ran. A changed hook follows today's links, since it need not exist there.
-    """
-    new = new_debt(settings)
-    debts = []
-    missed_release = ""
-    for debt in earlier:
-        is_inherited = not (debt.is_lost_for(new) or debt.is_given_up_for(new))
-        # `inherited_by` drops the links exactly if the cleanup hook has changed.
-        has_new_cleanup = is_inherited and debt.links and not debt.inherited_by(new).links
-        releases_left = left_releases(debt.links) if has_new_cleanup else []
-        if debt.is_lasting and releases_left:
-            missed_release = releases_left[0]
-        # If no link has been switched, the new cleanup hook is in the run's release, and must stay there from now on.
-        debts.append(replace(debt, cleanup=new.cleanup) if has_new_cleanup and not releases_left else debt)
-    return tuple(debts), missed_release
-
-
-def warn_of_debts(scheduler: HookScheduler, missed_release: str) -> None:
-    """Log the services that the hooks cannot stop, and have the status name a missed release."""
     if scheduler.cleanups.debts.lost:
-        logger.error("{}", lost_hook_warning(scheduler.settings.node))
-    if missed_release:
-        scheduler.cleanups.missed_release = (
-            f"{MISSED_RELEASE} {missed_release!r}, since a changed follower hook follows the link;"
-            " stop it yourself. This warning ends when the node restarts, or its job changes"
-        )
-        logger.warning("{}", scheduler.cleanups.missed_release)
+        logger.error("{}", lost_hook_warning(node_id))
+    return scheduler
 
 
 def previous_runs(config: Config, node_id: NodeId, event_file: EventFile) -> PreviousRuns:

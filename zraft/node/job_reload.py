@@ -21,7 +21,7 @@ from zraft.hooks.checking.host_loss import host_loss
 from zraft.hooks.programs import HookSettings, hook_settings
 from zraft.hooks.running.guard_process import GuardProcess
 from zraft.job.checking.start_check import check_hooks, with_bundled
-from zraft.node.hooks import HostChecks, Scripts, inherited_debts, warn_of_debts
+from zraft.node.hooks import HostChecks, Scripts
 
 
 class NewJob(NamedTuple):
@@ -101,9 +101,7 @@ class JobReloads:
         job.host_loss = host_loss(new.settings, new.config.election.timeout_upper_ms)
         job.report = _with_job(job.report, new)
         self._guard.grace_ms = new.settings.grace_ms
-        debts, missed_release = inherited_debts(scripts.scheduler.cleanups.debts.all, new.settings)
-        scripts.replica.placement.change_job(debts)
-        warn_of_debts(scripts.scheduler, missed_release)
+        scripts.replica.placement.change_job()
         scripts.deadline = 0.0
         self._on_change()
         logger.info("reload: the new job is in effect")

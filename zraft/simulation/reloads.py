@@ -162,7 +162,7 @@ class ReloadProcess(Process):
         self.job = self.waiting
         self.waiting = None
         self._tell_checkers()
-        self.replica.placement.change_job(self._scheduler.cleanups.debts.all)
+        self.replica.placement.change_job()
 
     @property
     def _has_requested_lease(self) -> bool:

@@ -73,11 +73,6 @@ def without_gone(snapshot: str) -> tuple[str, dict[str, str]]:
     return _as_snapshot({link: target for link, target in targets.items() if link not in gone}), gone
 
 
-def left_releases(snapshot: str) -> list[str]:
-    """Return the targets in a snapshot to which their links no longer lead. This may block."""
-    return [target for link, target in _targets(snapshot).items() if os.path.realpath(link) != target]
-
-
 def as_it_stood(path: str, snapshot: str) -> str:
     """Return an absolute path with the links of a snapshot replaced. No I/O."""
     targets = _targets(snapshot)

@@ -28,7 +28,6 @@ from zraft.storage.segments import LOCK_NAME
 from zraft.supervisor.control import ControlClient, listens
 from zraft.system import file_lock
 from zraft.system.clock import monotonic
-from zraft.wire.fitness import MISSED_RELEASE
 from zraft.wire.requests import JobReload, Outcome, Status
 
 _ANSWER_S = 5.0
@@ -37,6 +36,8 @@ _START_S = 10.0
 _POLL_S = 0.05
 _NOTICEABLE_MS = 1_000
 """A job that has been finishing for so long gets a note."""
+_SLOW_S = 3.0
+"""So does a follower hook, when the command has waited for so long."""
 
 
 class Refused(ConfigError):
@@ -110,10 +111,10 @@ class Reload:
 
     def wait(self, nodes: Iterable[NodeId], note: Callable[[str], None]) -> None:
         """Wait until these nodes have the new job; raise `ZraftError` if one keeps the old job."""
-        changed = [*nodes]
-        nodes = changed
+        nodes = [*nodes]
         stopping_ms = max((reported_job(self.reports[name]).hooks().stopping_ms for name in nodes), default=0)
-        until = monotonic() + stopping_ms / 1_000 + 2 * OBSTACLE_S
+        began = monotonic()
+        until = began + stopping_ms / 1_000 + 2 * OBSTACLE_S
         blocked_since = inf
         has_noted = False
         while statuses := _unchanged(ask_statuses(self._settings, nodes)):
@@ -124,13 +125,24 @@ class Reload:
                 raise ZraftError("\n".join(obstacles))
             if monotonic() >= until:
                 raise ZraftError(f"the old job has not ended on {' '.join(nodes)} yet; see zraft job status")
-            if not has_noted and (sentence := _finishing(statuses)):
+            is_slow = monotonic() >= began + _SLOW_S
+            if not has_noted and (sentence := _finishing(statuses) or (is_slow and self._cleaning(statuses))):
                 has_noted = True
                 note(sentence)
             time.sleep(_POLL_S)  # The change is part of the status.
-        if changed:
-            for warning in _missed_releases(ask_statuses(self._settings, changed)):
-                note(warning)
+
+    def _cleaning(self, statuses: drift.Answers) -> str:
+        """Return the sentence on a node whose old job is still being stopped by its hook; empty if there is none."""
+        for name, status in statuses.items():
+            own = status and status.condition
+            if own and own.owes_cleanup and not (own.is_holder or own.follower_failure):
+                old = reported_job(self.reports[name])
+                limit_ms = (old.follower and old.follower.timeout_ms) or old.timeout_ms
+                return (
+                    f"waiting for the hook that stops the old job on {name}, which has {limit_ms / 1_000:g} s. If you"
+                    f" are sure that the service is down there, run: zraft job start --assume-stopped {name}"
+                )
+        return ""
 
 
 def after_starts(ask: Callable[[], Reload]) -> Reload:
@@ -175,12 +187,6 @@ def _finishing(statuses: drift.Answers) -> str:
     return ""
 
 
-def _missed_releases(statuses: drift.Answers) -> list[str]:
-    """Return the warnings of the nodes whose new follower hook cannot reach the old service."""
-    warnings = ((name, text) for name, status in statuses.items() if status for text in status.warnings)
-    return [f"{name}: {text}" for name, text in warnings if text.startswith(MISSED_RELEASE)]
-
-
 def _obstacle(name: NodeId, status: Status | None) -> str:
     """Return why waiting may not bring a node the new job; empty if nothing says so."""
     if status is None or status.condition is None:
@@ -192,6 +198,6 @@ def _obstacle(name: NodeId, status: Status | None) -> str:
         return ""
     return (
         f"{name} keeps the old job, since the hook that stops it has failed ({own.follower_failure}). That hook is"
-        f" retried, so repair it in {own.to_repair}. Or make sure yourself that the service is down there."
-        f" Run: zraft job start --assume-stopped {name}"
+        f" retried, so repair it in {own.to_repair}, or set another one together with the old leader hook. Or make"
+        f" sure yourself that the service is down there. Run: zraft job start --assume-stopped {name}"
     )

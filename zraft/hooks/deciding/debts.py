@@ -65,11 +65,10 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
     def inherited_by(self, new: "Debt") -> "Debt":
         """Return this debt with the checksums of `new`, which stands for the current configuration.
 
-        If the cleanup hook has changed, the links are dropped, because the new hook need not exist in the old release.
+        The links stay, also for a changed cleanup hook: in another release it could succeed, and miss the service.
         """
-        links = self.links if self.cleanup in (0, new.cleanup) else ""
         is_lasting = self.is_lasting if self.job else new.is_lasting
-        return replace(new, is_lasting=is_lasting, links=links, has_failed=self.has_failed)
+        return replace(new, is_lasting=is_lasting, links=self.links, has_failed=self.has_failed)
 
 
 class Debts:

@@ -21,9 +21,6 @@ from zraft.wire.script_exit import ScriptExit
 class Cleanups:
     """The runs of the leader hook that no cleanup has undone."""
 
-    missed_release = ""
-    """A warning if a cleanup was pending when its hook changed, and the new hook runs in another release."""
-
     def __init__(self, settings: HookSettings, life: Lifecycle) -> None:
         self._settings = settings
         self._are_of_earlier_boot = settings.needs_clean_stop and settings.rebooted_term > 0

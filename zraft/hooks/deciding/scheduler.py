@@ -24,7 +24,6 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from zraft.config.schema import RETRIED_EVENTS
-from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.hook_events import hook_event
 from zraft.hooks.deciding.last_run import ending
 from zraft.hooks.deciding.leader_hook import LeaderHook
@@ -374,8 +373,9 @@ class HookScheduler:
         for retry in (*self.role_hooks.retries.values(), self.retirement.stop_hook):
             retry.hurry()  # An earlier change may have ended a retry, which schedules no other.
 
-    def change_job(self, debts: tuple[Debt, ...], now: NodeRole, now_ms: float) -> list[ScriptOrder]:
-        """Continue with the new job, which begins with `debts`, as at a start; return its first orders."""
+    def change_job(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
+        """Continue with the new job as at a start, with the cleanups that are pending; return its first orders."""
+        debts = self.cleanups.debts.all
         old = self.settings
         new = self.retirement.successor
         assert new is not None and self.retirement.is_over, "the old job is not over"
@@ -389,7 +389,7 @@ class HookScheduler:
         self.node_condition.continue_after(before)
         self.life.advance(Observed(now_ms))
         is_awaited = self.cleanups.debts.owed and (new.needs_clean_stop or new.blocks("stop"))
-        orders: list[ScriptOrder] = [{"kind": "relink" if is_awaited else "forget"}]
+        orders: list[ScriptOrder] = [] if is_awaited else [{"kind": "forget"}]
         if has_cleaned_up and new.programs.get("follower") == old.programs.get("follower"):
             self.role_hooks.has_tried_cleanup = True
             return orders

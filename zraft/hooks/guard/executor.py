@@ -151,12 +151,8 @@ class Executor:
     def forget_cleanups(self) -> None:
         """Wait for no cleanup of an earlier job any more."""
         self._queue.leases.forget_cleanups()
-        self._spares_strays = False
-        self.forget_links()
-
-    def forget_links(self) -> None:
-        """Drop the snapshot of an earlier job's run. A changed cleanup hook need not exist in that release."""
         self._owed_links = ""
+        self._spares_strays = False
 
     def note_launch(self) -> None:
         """Tell the queue if the active hook has exited with 0. Call this before an order that may end its run."""

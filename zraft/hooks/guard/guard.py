@@ -301,8 +301,6 @@ class Guard:
             self._queue.finish(order["seq"], order["grace_ms"])
         elif kind == "forget":
             self._executor.forget_cleanups()
-        elif kind == "relink":
-            self._executor.forget_links()
         elif kind == "strays":
             self._executor.expect_strays(order["stop_signal"], order["grace_ms"], after_cleanup=order["after_cleanup"])
         elif kind == "secret":

@@ -35,7 +35,6 @@ finish   seq, grace_ms: send that ``leader`` run its stop signal, and SIGKILL af
          So does another `finish` whose `grace_ms` is null, which the node sends after a fault. The node also ends
          runs of other events in this way
 forget   no fields: no cleanup is pending, since the node has changed its job. Closed leases no longer wait for one
-relink   no fields: the node has changed its job, and a cleanup is still pending. It follows only the links in its order
 strays   stop_signal, grace_ms, after_cleanup: end what is left of the job of an earlier guard, before the first hook,
          or when the first cleanup has exited
 ping     n
@@ -145,9 +144,9 @@ class EndOrder(TypedDict):
 
 
 class ForgetOrder(TypedDict):
-    """The orders ``forget`` and ``relink``."""
+    """The order ``forget``."""
 
-    kind: Literal["forget", "relink"]
+    kind: Literal["forget"]
 
 
 class FinishOrder(TypedDict):
@@ -375,7 +374,6 @@ ORDERS: Kinds = {
     "renew": {"seq": _is_integer, "n": _is_integer, "deadline_ms": _is_integer_or_null, "order": _is_texts},
     "end": {},
     "forget": {},
-    "relink": {},
     "finish": {"seq": _is_integer, "grace_ms": _is_integer_or_null},
     "strays": {"stop_signal": _is_integer, "grace_ms": _is_integer, "after_cleanup": _is_flag},
     "ping": {"n": _is_integer},

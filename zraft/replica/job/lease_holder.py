@@ -22,7 +22,6 @@ from collections.abc import Callable
 from math import ceil, inf
 from typing import NamedTuple
 
-from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.guarantee import free_from
 from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.deciding.previous_runs import NO_RUNS, PreviousRuns
@@ -409,9 +408,9 @@ class LeaseHolder:
         scheduler = self._scheduler
         return self.is_retiring and scheduler.retirement.is_over and not (self._has_claim or scheduler.is_stopping)
 
-    def change_job(self, debts: tuple[Debt, ...]) -> None:
-        """Continue with the new job, which takes over the pending cleanups `debts`."""
-        for order in self._scheduler.change_job(debts, self._node_role(may_start=False), self._clock.now_ms()):
+    def change_job(self) -> None:
+        """Continue with the new job, which takes over the pending cleanups."""
+        for order in self._scheduler.change_job(self._node_role(may_start=False), self._clock.now_ms()):
             self._send_order(order)
 
     # -- the guard -----------------------------------------------------------------------------------------------------

@@ -103,7 +103,7 @@ class ScriptStatus(msgspec.Struct):
         held = lease_state.held
         left_ms = self.lease.free_from() - now
         is_cleaning = self.scheduler.runs.is_cleaning
-        if self.lease.is_retiring and not (retry_wait or self.placement.condition.to_repair):
+        if self.lease.is_retiring and not (retry_wait or is_cleaning or self.placement.condition.to_repair):
             return "the end of its old job, before it takes the new one"
         if self.lease.holds_lease or lease_state.is_stopped:
             return "zraft job start, since the job is stopped" if lease_state.is_stopped else retry_wait
@@ -175,7 +175,6 @@ class ScriptStatus(msgspec.Struct):
             scheduler.leader_hook.leftovers.warning,
             scheduler.role_hooks.following.warning,
             scheduler.leader_hook.last.warning,
-            scheduler.cleanups.missed_release,
             self.placement.last_cleanup.warning,
         ]
         return [each for each in found if each]
