@@ -70,6 +70,15 @@ def test_node_that_does_not_answer_needs_force_and_a_later_reload(cluster):
     assert not job(cluster, "reload")["changed"]
 
 
+def test_change_says_which_hook_it_waits_for(cluster):
+    cluster.up("--wait", "--leader-script", "true", "--follower-script", "test ! -e slow || sleep 600", nodes=1)
+    job(cluster, "set", "--wait", "--watch", "0", "--follower-timeout", "6")
+    (cluster.place / "slow").touch()
+    text = said(cluster, "job", "remove", code=1)
+    (cluster.place / "slow").unlink()
+    assert "the old job on n1, which has 6 s" in text
+
+
 def test_broken_file_changes_nothing_and_other_keys_wait_for_a_restart(cluster):
     cluster.up("--wait", *command("old"), nodes=1)
     text = cluster.file.read_text()

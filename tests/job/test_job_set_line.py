@@ -177,7 +177,7 @@ def test_show_ends_with_the_whole_line_and_has_no_value_of_a_variable(capsys, mo
     commands.run(["job", "show", "--dir", "one"])
     text = capsys.readouterr().out
     assert text.endswith(f":\n{line}\n")
-    assert "No flag gives another host leader.env;" in " ".join(text.split())
+    assert "copy them from the file: leader.env" in " ".join(text.split())
     commands.run(["job", "show", "--dir", "one", "--json"])
     keys = json.loads(as_json := capsys.readouterr().out)
     assert (keys["set_line"], keys["without_flag"]) == (line, ["leader.env"])

@@ -13,7 +13,7 @@ _JOB = {
         "--cwd",
         "--floating-ip",
     ),
-    "Health checks": ("--check", "--leader-check", "--start-period"),
+    "Health checks": ("--check", "--leader-check", "--check-timeout", "--start-period"),
     "Job shutdown": ("--stop-signal", "--signal-to", "--grace", "--stop-grace", "--follower-timeout"),
     "Lost hosts": ("--power-off-script", "--on-power-off-failure"),
 }

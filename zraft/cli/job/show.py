@@ -53,7 +53,7 @@ def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: A
     if without_flag or line:
         print()
     if without_flag:
-        print_wrapped(f"No flag gives another host {', '.join(without_flag)}; copy that from the file.")
+        print_wrapped(f"No flag sets these, so copy them from the file: {', '.join(without_flag)}")
     if line:
         shell = ", in a shell with the job's PATH" if "path" in values else ""
         print_wrapped(f"To give this job to a host that has none, run there{shell}:")

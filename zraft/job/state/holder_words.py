@@ -40,6 +40,8 @@ def failure_text(holder: PowerOffView) -> str:
     """Return the clause on a holder that could not stop the job."""
     if holder.failure == UNKILLABLE:
         return f"the job cannot start, since it has not ended on {holder.node}: {UNKILLABLE}"
+    if holder.failure == HOOK_GONE:
+        return f"the job cannot start, since {holder.node} has restarted without the hook that stops its earlier job"
     return f"the job cannot start, since the follower hook failed on {holder.node}: {holder.failure}"
 
 
