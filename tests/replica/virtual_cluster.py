@@ -32,11 +32,13 @@ from zraft.replica.inputs import Options, Stored
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.membership.autopilot import Discovery
 from zraft.replica.replica import Replica
+from zraft.storage import generation_file
 from zraft.storage.data_directory import start_from
 from zraft.storage.wal import Storage
 from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Difference
 from zraft.wire.events import Event, Publisher
+from zraft.wire.generations import UNMARKED, Mark
 from zraft.wire.requests import Batch, Commands, OpenSession, Outcome, Queries, Reply, Status
 
 ELECTION_MS = (500, 1_000)
@@ -111,7 +113,8 @@ class VirtualNode:
             compare_every_ms=cluster.compare_every_ms,
         )
         recovered = start_from(storage, self.machines.restore, lambda line: self.lines.append(("ERROR", line)))
-        stored = Stored(self.machines, recovered, differences=self.differences, runs=runs)
+        mark = generation_file.read(self.fs, Mark.decode) or UNMARKED
+        stored = Stored(self.machines, recovered, mark=mark, differences=self.differences, runs=runs)
         environment = Environment(
             Clock(cluster),
             Random(cluster.random.getrandbits(64)),

@@ -99,6 +99,9 @@ class Disk:
         self._durable: list[int] = []
         self._news: list[DiskNews] = []
 
+    def store_generation(self, data: bytes) -> None:
+        self.storage.store_generation(data)
+
     def save(self, draft: Draft, state: State) -> None:
         self._node.effects.append(("save", draft))
         try:

@@ -58,6 +58,8 @@ LOOKUP_AGAIN_S = 2.0
 """How long to wait for a name server, or before asking it again."""
 FIRST_SOONER = 4
 """The factor by which the first election of a new cluster comes sooner than later ones."""
+FOUNDING_TIMEOUTS = 3
+"""For how many election timeouts a majority of a new cluster waits for the other voters."""
 
 
 def open_storage(config: Config, node_id: NodeId) -> Storage:
@@ -205,6 +207,7 @@ def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -
         disk_id=disk_id,
         election_timeout_lower_ms=config.election.timeout_lower_ms,
         first_sooner=FIRST_SOONER,
+        founding_wait_ms=FOUNDING_TIMEOUTS * config.election.timeout_upper_ms,
         election_timeout_upper_ms=config.election.timeout_upper_ms,
         heartbeat_interval_ms=config.heartbeat.interval_ms,
         priority=own.priority,

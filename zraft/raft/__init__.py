@@ -269,7 +269,8 @@ not count: its votes, its acknowledgements and its answers to heartbeat rounds a
 The node itself cannot know that its data was lost:
 
 - While its log is empty it may stand for election, since it may be in a new cluster. Nodes that know it under another
-  `disk_id` ignore it.
+  `disk_id` ignore it. Once the caller has learned that the cluster is not new, the node neither stands nor votes for an
+  empty log (`Policy.is_founded`).
 - Once it has a log that does not register its own `disk_id`, it does not stand for election.
 - In both cases it votes only for a candidate whose log is empty, or whose log registers the voter's present `disk_id`
   (`State.may_stand`, `State.may_vote_for`).

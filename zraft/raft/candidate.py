@@ -34,7 +34,7 @@ class _Campaign:
         self.votes: dict[NodeId, bool] = {}
         """The answers so far."""
         self.disk_ids: dict[NodeId, str] = {}
-        """The data directory of each voter, from its answer."""
+        """The data directory of each node that has granted its vote."""
         self.timer_from = state.now
         """When this attempt began."""
         self.timeout_ms = state.draw_election_timeout()
@@ -88,6 +88,8 @@ class PreCandidate(_Campaign):
                 registered_as=known,
                 notice=state.gone.notice,
                 is_displaced=state.is_displaced,
+                disk_ids=tuple(disk_ids.values()),
+                is_founding=not state.log.commit_index,
             )
             state.send(peer, question)
         self._count()
@@ -103,8 +105,16 @@ class PreCandidate(_Campaign):
         self._count()
 
     def _count(self) -> None:
-        if quorum.tally(self.votes, self.state.memberships.current) is Tally.WON:
+        if quorum.tally(self.votes, self.state.memberships.current) is Tally.WON and not self._awaits_voters():
             self.state.become_candidate(self.cause, self.timer_from)
+
+    def _awaits_voters(self) -> bool:
+        """Return whether this node would found the cluster, while a voter that may have its data has not answered."""
+        state = self.state
+        if state.log.last_index or self.votes.keys() >= {*state.memberships.current.voters}:
+            return False
+        state.could_found_since = min(state.could_found_since, state.now)
+        return state.now < state.could_found_since + state.settings.founding_wait_ms
 
 
 class Candidate(_Campaign):
@@ -134,6 +144,8 @@ class Candidate(_Campaign):
                 registered_as=known,
                 notice=state.gone.notice,
                 is_displaced=state.is_displaced,
+                disk_ids=tuple(disk_ids.values()),
+                is_founding=not state.log.commit_index,
             )
             state.promise(peer, question)
 
@@ -147,7 +159,8 @@ class Candidate(_Campaign):
         """Count an answer, or follow a leader."""
         if not self._follow_if_led(source, message) and isinstance(message, RequestVoteResponse):
             self.votes[source] = message.granted
-            self.disk_ids[source] = message.disk_id
+            if message.granted:  # A node that refuses may have the data of another founding.
+                self.disk_ids[source] = message.disk_id
             self._count()
 
     def _count(self) -> None:

@@ -381,10 +381,17 @@ class Raft(Voter):
         before = self.standing
         self.policy = policy
         self.standing = policy.applied_to(self.id, policy.standing)
-        if policy.abstains and not isinstance(self.role, Follower):
+        is_barred = policy.abstains or (policy.is_founded and not self.log.last_index)
+        if is_barred and not isinstance(self.role, Follower):
             self.become_follower(self.term, None, "startup")
         elif self.standing.rank is not before.rank and not isinstance(self.role, Leader):
             self.role.timeout_ms = self.draw_election_timeout()
+
+    def forget_log(self, now: float) -> None:
+        """Drop a log of which nothing is committed, since other nodes have founded the cluster without it."""
+        self.now = now
+        self.become_follower(self.term, None, "startup")
+        self.truncate(1)
 
     def step_down(self, reason: str, now: float) -> None:
         """Stop leading, for a reason outside the protocol; becoming a follower is always safe."""

@@ -45,6 +45,10 @@ class PreVote(msgspec.Struct, frozen=True, array_like=True):
     """Proof that the last leader has ended; opaque to the protocol. See `State.gone`."""
     is_displaced: bool = False
     """See `State.is_displaced`."""
+    disk_ids: tuple[str, ...] | None = None
+    """All data directories that the sender's log registers, by which the receiver knows its cluster."""
+    is_founding: bool = False
+    """Whether the sender knows of no committed entry."""
 
 
 REMOVED = "it is no member any more"
@@ -82,7 +86,9 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True):
     """The receiver's data directory, as registered in the candidate's log."""
     notice: bytes = b""
     is_displaced: bool = False
-    """These two as in `PreVote`."""
+    disk_ids: tuple[str, ...] | None = None
+    is_founding: bool = False
+    """These four as in `PreVote`."""
 
 
 class RequestVoteResponse(msgspec.Struct, frozen=True, array_like=True):
@@ -159,6 +165,8 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     """See `Policy.is_unproven`."""
     report: Report | None = None
     """See `Policy.report`."""
+    disk_ids: tuple[str, ...] | None = None
+    """As in `PreVote`; None while the receiver answers from its registered data directory."""
 
 
 class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):

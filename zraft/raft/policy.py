@@ -84,6 +84,8 @@ class Policy(msgspec.Struct, frozen=True):
     """As leader, this node has not shown that it can do its work. Heartbeats tell the followers."""
     abstains: bool = False
     """This node neither votes nor stands for election. A leader must not abstain."""
+    is_founded: bool = False
+    """The cluster has had entries, so no node with an empty log may lead, and this node helps none to."""
     is_ordered_here: bool = False
     """The operator has declared this process the member, although the log has another address."""
     machines: Schemas = {}

@@ -73,6 +73,8 @@ class Settings(msgspec.Struct, frozen=True):
 
     It never had a leader, so there is none whose messages may be late.
     """
+    founding_wait_ms: int = 0
+    """How long a majority with empty logs waits for the other voters, which may know that the cluster is not new."""
     endpoints: Endpoints | None = None
     """Where this process is, by its configuration. None where addresses are only hints."""
     is_joined_host: bool = False
@@ -144,6 +146,8 @@ class State(ABC):
     """How many terms this node has begun since it last knew a leader."""
     started_at = 0.0
     """When this process started."""
+    could_found_since = inf
+    """When a majority first offered its votes for this node's empty log; see `Settings.founding_wait_ms`."""
 
     def __init__(
         self,
@@ -263,17 +267,17 @@ class State(ABC):
         """Whether this node may stand for election.
 
         The node must hold all entries that it has acknowledged, and be where the others look for it. If its log is
-        empty, it must have a vote. If not, it must have a vote *under its present data directory*, in a membership that
-        is in effect or may be in effect again. Under another directory it may have made promises that it does not know.
-        So a node that an uncommitted change removes may stand. The others may need its log to continue (thesis §4.2.2),
-        although its own vote does not count then.
+        empty, it must have a vote in a cluster that may be new. If not, it must have a vote *under its present data
+        directory*, in a membership that is in effect or may be in effect again. Under another directory it may have
+        made promises that it does not know. So a node that an uncommitted change removes may stand. The others may need
+        its log to continue (thesis §4.2.2), although its own vote does not count then.
         """
         if self.lacks_entries or self.waits_for_move:
             return False
         if self.policy.abstains:
             return False
         if self.log.last_index == 0:
-            return self.is_voter
+            return self.is_voter and not self.policy.is_founded
         known = self.memberships
         return self._votes_in(known.current) or any(map(self._votes_in, known.others(self.log.commit_index)))
 
@@ -295,6 +299,8 @@ class State(ABC):
         """
         if self.policy.abstains:
             return "another generation of the cluster may serve"
+        if self.policy.is_founded and not candidate_last.index:
+            return "its log is empty, and the cluster is not new"
         ours = max(self.log.last, self.acknowledged)
         if candidate_last < ours:
             lost = ", of which the disk has lost some" if self.lacks_entries else ""

@@ -24,6 +24,7 @@ from zraft.replica.job.status import ScriptStatus
 from zraft.replica.leader_tasks import LeaderTasks
 from zraft.replica.leaderless import Leaderless
 from zraft.replica.membership.autopilot import Pilot
+from zraft.replica.membership.foundings import Foundings
 from zraft.replica.membership.generations import Generations
 from zraft.replica.membership.moves import Moves
 from zraft.replica.parts import Part, Schedule, Turn
@@ -38,6 +39,7 @@ class Parts(msgspec.Struct):
     """All that a `Replica` drives beside the Raft core. Each part's own module explains it."""
 
     generations: Generations
+    foundings: Foundings
     moves: Moves
     compaction: Compaction
     lease_holder: LeaseHolder
@@ -71,6 +73,7 @@ def assemble(
         raft.id, {each.machine: each for each in stored.differences if machines.has(each.machine)}
     )
     generations = Generations(raft=raft, mark=stored.mark, addresses=addresses, environment=environment, log=log)
+    foundings = Foundings(raft, generations, network.send, log)
     moves = Moves(raft=raft, addresses=addresses, network=network, random=environment.secrets, log=log)
     compaction = Compaction(
         raft=raft, machines=machines, disk=disk, network=network, clock=clock, bytes_min=options.snapshot_bytes, log=log
@@ -101,6 +104,7 @@ def assemble(
         environment=environment,
         turn=turn,
         generations=generations,
+        foundings=foundings,
         moves=moves,
         scripts=scripts,
         differences=differences,
@@ -125,6 +129,7 @@ def assemble(
     lookup = discovery.lookup if discovery else None
     return Parts(
         generations=generations,
+        foundings=foundings,
         moves=moves,
         compaction=compaction,
         lease_holder=lease,

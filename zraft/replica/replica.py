@@ -206,6 +206,8 @@ class Replica:
         if isinstance(message, (AddressClaim, AddressAnswer)):
             self.moves.receive(source, message, self._turn.now)
             return
+        if not self._parts.foundings.admits(source, message, self._turn.now):
+            return
         if not self.moves.admits(source, address, message, self._turn.now):
             return
         if isinstance(message, (PreVote, RequestVote)) and message.notice:

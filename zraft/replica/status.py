@@ -15,6 +15,7 @@ from zraft.replica.divergence.replay_check import ReplayCheck
 from zraft.replica.environment import Environment
 from zraft.replica.inputs import Options
 from zraft.replica.job.status import ScriptStatus
+from zraft.replica.membership.foundings import Foundings
 from zraft.replica.membership.generations import Generations
 from zraft.replica.membership.moves import Moves
 from zraft.replica.parts import Turn
@@ -40,6 +41,7 @@ class StatusReporter(msgspec.Struct):
     environment: Environment
     turn: Turn
     generations: Generations
+    foundings: Foundings
     moves: Moves
     scripts: ScriptStatus
     differences: Differences
@@ -71,7 +73,7 @@ class StatusReporter(msgspec.Struct):
         host = self.environment.host
         clock = self.environment.clock
         conflicts = self.generations.forks.conflicts(now) + self.moves.conflicts(now) + host.conflicts()
-        warnings = self.generations.warnings() + conflicts + self._warnings(now)
+        warnings = self.generations.warnings() + self.foundings.warnings(now) + conflicts + self._warnings(now)
         warnings += self.scripts.warnings(clock.now_ms(), host.check_result().output) + host.warnings()
         script = scheduler.last_run(clock.now_ms())
         follower_output = scheduler.role_hooks.cleanup_output
@@ -113,7 +115,7 @@ class StatusReporter(msgspec.Struct):
             # this node has withdrawn.
             side=self.generations.side(),
             rivals=self.generations.rivals(),
-            stays_out=self.generations.stays_out(),
+            stays_out=self.generations.stays_out() or self.foundings.stays_out(now),
             condition=self.scripts.placement.condition,
             drained=raft.policy.excluded,
             is_cleaning=scheduler.runs.is_cleaning,

@@ -58,6 +58,8 @@ class Mark(msgspec.Struct, frozen=True):
     """The newest other generation that this node has seen serving."""
     rival_hosts: tuple[MemberHost, ...] = ()
     """The members of such generations."""
+    has_lost_data: bool = False
+    """Whether the node has learned, while it was empty, that it is registered with another data directory."""
 
     @property
     def is_superseded(self) -> bool:

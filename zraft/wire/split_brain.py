@@ -119,6 +119,28 @@ def about_others_out(nodes: Iterable[NodeId]) -> list[str]:
     return [f"{node} has the data of another generation, and stays out; see zraft status there" for node in nodes]
 
 
+def about_lost_data() -> str:
+    """Return the warning of an empty node in a cluster that is not new."""
+    return (
+        "it has no data, and the cluster is not new, so it helps to elect no leader. If too few nodes have data, keep"
+        " that of one with zraft cluster recover. To begin empty instead, delete the data directories of all nodes"
+    )
+
+
+def about_other_founding(node: NodeId, leader: NodeId) -> str:
+    """Return why a node that has data does not follow a leader, and how to keep either side."""
+    return (
+        f"{node} stays out: nodes without data have founded another cluster, which {leader} leads.  To keep the data of"
+        f" {node}: stop all nodes; on {node}, zraft cluster recover.  To keep that of {leader}: zraft snapshot save"
+        f" FILE --node {node} --stale; stop {node}; move its data directory aside; start {node}.  See zraft help backup"
+    )
+
+
+def about_second_cluster(leader: NodeId) -> str:
+    """Return the warning of a node that has a leader, and hears that of another founding too."""
+    return f"{leader} leads another cluster with this id, so the job may run twice; stop it. See zraft help backup"
+
+
 def _rejoin(*, has_joined_hosts: bool) -> str:
     """Return the steps that add a stopped node to the cluster again, without its data."""
     if has_joined_hosts:

@@ -1,0 +1,272 @@
+"""Nodes without data found no cluster again, and a node with data takes nothing of another founding."""
+
+import pytest
+
+from tests.replica.virtual_cluster import VirtualCluster
+from zraft.raft.messages import AppendEntries, Heartbeat, PreVote
+from zraft.raft.types import Entry, EntryId, EntryKind
+from zraft.wire.requests import MembershipChange, Outcome
+
+WAIT_MS = 3_000
+LONG_MS = 20_000
+
+
+class Nodes(VirtualCluster):
+    """A cluster in which two foundings may have the same terms and indexes."""
+
+    def __init__(self, count=3, seed=0):
+        super().__init__(count, seed, snapshot_bytes=1 << 10)
+        self.options = {id: {"raft": {"founding_wait_ms": WAIT_MS}} for id in self.ids}
+
+    def _check(self, node):
+        pass
+
+    def check_applied(self, entry):
+        pass
+
+    def boot(self, *ids):
+        for id in ids:
+            self[id].start()
+
+    def kill(self, *ids):
+        for id in ids:
+            self[id].kill()
+
+    def wipe(self, *ids):
+        for id in ids:
+            self[id].kill()
+            self[id].wipe()
+
+    def write(self, count=1):
+        leader = self.led()
+        self.run(2_000)
+        session = self.open_session(leader)
+        for number in range(count):
+            assert self.answered(self.put(leader, session, b"k%d" % number, b"v" * 200)).outcome == Outcome.DONE
+        self.run(1_000)
+
+    def log_of(self, id):
+        log = self[id].replica.raft.log
+        return log.base, log.slice(log.first_index, log.last_index, 1 << 30), self[id].term
+
+    @property
+    def leaders(self):
+        return [node.id for node in self.running if node.replica.raft.leader == node.id]
+
+    def has_caught_up(self, id):
+        return self[id].replica.raft.log.last == self.led().replica.raft.log.last
+
+
+def used(count=3, seed=0):
+    nodes = Nodes(count, seed).start()
+    nodes.write()
+    return nodes
+
+
+def founded_again(count=3, seed=0):
+    """Return nodes of which a majority has founded another cluster, and has written enough for snapshots."""
+    nodes = used(count, seed)
+    emptied = nodes.ids[: count // 2 + 1]
+    nodes.kill(*nodes.ids[len(emptied) :])
+    nodes.wipe(*emptied)
+    nodes.boot(*emptied)
+    nodes.write(40)
+    return nodes
+
+
+def test_new_cluster_waits_only_for_a_voter_that_is_missing():
+    whole, partial = Nodes().start(), Nodes()
+    partial.boot("n1", "n2")
+    whole.until(lambda: whole.leaders, "a leader", WAIT_MS / 2)
+    partial.run(WAIT_MS)
+    assert not partial.leaders
+    partial.until(lambda: partial.leaders, "a leader", WAIT_MS)
+
+
+def test_wait_counts_from_the_arrival_of_a_majority():
+    nodes = used()
+    nodes.kill("n3")
+    nodes.wipe("n1", "n2")
+    nodes.boot("n1")
+    nodes.run(LONG_MS)
+    nodes.boot("n2")
+    nodes.run(WAIT_MS / 2)
+    nodes.boot("n3")
+    nodes.run(LONG_MS)
+    assert not nodes.leaders
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_emptied_majority_founds_nothing_and_remembers_why(seed):
+    nodes = used(seed=seed)
+    nodes.wipe("n1", "n2")
+    nodes.boot("n1", "n2")
+    nodes.run(LONG_MS)
+    assert not nodes.leaders
+    nodes.kill("n1", "n2", "n3")
+    nodes.boot("n1", "n2")
+    nodes.run(LONG_MS)
+    assert not nodes.leaders
+    assert any("zraft cluster recover" in each for each in nodes.status(nodes["n1"]).warnings)
+
+
+def test_node_that_has_followed_a_leader_without_its_data_helps_no_later_founding():
+    nodes = used()
+    nodes.wipe(first := next(id for id in nodes.ids if id not in nodes.leaders))
+    nodes.boot(first)
+    nodes.run(1_000)
+    second, third = (id for id in nodes.ids if id != first)
+    nodes.kill(first, third)
+    nodes.wipe(second)
+    nodes.boot(first, second)
+    nodes.run(LONG_MS)
+    assert not nodes.leaders
+
+
+def test_node_that_was_never_registered_founds_nothing_beside_data():
+    nodes = Nodes(5)
+    nodes.boot("n1", "n2", "n3")
+    nodes.write()
+    nodes.wipe("n1")
+    nodes.run(WAIT_MS)
+    nodes.isolate("n1")
+    nodes.boot("n1", "n4", "n5")
+    nodes.cut -= {(one, other) for one in ("n1", "n4", "n5") for other in ("n1", "n4", "n5")}
+    nodes.run(LONG_MS)
+    assert not nodes.leaders
+    assert not nodes["n4"].replica.generations.mark.has_lost_data
+
+
+@pytest.mark.parametrize("is_founding", [False, True])
+def test_empty_node_learns_from_a_candidate_that_has_data(is_founding):
+    nodes = Nodes()
+    nodes.boot("n1")
+    nodes["n1"].hear("n2", PreVote(2, EntryId(1, 5), "its disk", "another disk", is_founding=is_founding))
+    nodes.run(10)
+    assert nodes["n1"].replica.generations.mark.has_lost_data is not is_founding
+
+
+@pytest.mark.parametrize(("count", "seed"), [(3, 0), (3, 1), (3, 2), (5, 0)])
+def test_survivor_keeps_its_data_and_disturbs_nothing(count, seed):
+    nodes = founded_again(count, seed)
+    leader = nodes.led()
+    term, last = leader.term, nodes.ids[-1]
+    nodes.boot(last)
+    before = nodes.log_of(last)
+    nodes.run(LONG_MS)
+    assert nodes.log_of(last) == before and nodes[last].replica.raft.leader is None
+    assert (nodes.leaders, leader.term) == ([leader.id], term)
+    assert last not in leader.replica.raft.memberships.current.disk_ids
+    assert f"{last} stays out" in nodes.status(nodes[last]).stays_out
+
+
+def test_survivor_is_not_registered_by_an_election_of_the_others():
+    nodes = founded_again()
+    nodes.boot("n3")
+    before = nodes.log_of("n3")
+    nodes.kill("n1", "n2")
+    nodes.boot("n1", "n2")
+    nodes.write()
+    assert nodes.log_of("n3") == before
+
+
+def test_survivor_that_was_partitioned_keeps_its_data():
+    nodes = used()
+    nodes.isolate("n3")
+    nodes.wipe("n1", "n2")
+    nodes.boot("n1", "n2")
+    nodes.run(LONG_MS)
+    nodes.write(40)
+    before = nodes.log_of("n3")
+    nodes.heal()
+    nodes.run(LONG_MS)
+    assert nodes.log_of("n3") == before
+
+
+def test_one_shared_node_without_entries_relates_no_foundings():
+    nodes = Nodes().start()
+    leader = nodes.until(lambda: nodes.leaders, "a leader")[0]
+    nodes.isolate(leader)
+    empty = next(id for id in nodes[leader].replica.raft.memberships.current.disk_ids if id != leader)
+    survivor = next(id for id in nodes.ids if id not in (leader, empty))
+    nodes.network.clear()
+    nodes.kill(empty)
+    nodes.heal()
+    nodes.write()
+    nodes.kill(survivor)
+    nodes.wipe(leader)
+    nodes.boot(leader, empty)
+    nodes.write(40)
+    nodes.boot(survivor)
+    before = nodes.log_of(survivor)
+    nodes.run(LONG_MS)
+    assert nodes.log_of(survivor)[:2] == before[:2]
+
+
+def test_old_directory_that_is_put_back_takes_no_entry():
+    nodes = used()
+    nodes.kill("n3")
+    old = nodes["n3"].fs
+    nodes.wipe("n1", "n2", "n3")
+    nodes.boot(*nodes.ids)
+    nodes.write(40)
+    nodes.kill("n3")
+    nodes["n3"].fs = old
+    nodes.boot("n3")
+    before = nodes.log_of("n3")
+    last = nodes["n3"].replica.raft.log.last
+    entry = Entry(last.term, last.index + 1, EntryKind.TICK, 1 << 40, b"")
+    nodes["n3"].hear("n1", AppendEntries(nodes["n3"].term, last, 0, [entry]))
+    nodes.run(LONG_MS)
+    assert nodes.log_of("n3") == before
+    assert nodes.status(nodes["n3"]).stays_out
+
+
+def test_emptied_survivor_joins_the_other_founding():
+    nodes = founded_again()
+    nodes.boot("n3")
+    nodes.run(2_000)
+    nodes.wipe("n3")
+    nodes.boot("n3")
+    nodes.until(lambda: nodes.has_caught_up("n3"), "n3 has the log")
+
+
+@pytest.mark.parametrize("others_are_emptied", [False, True])
+def test_first_leader_whose_entries_were_never_committed_rejoins(others_are_emptied):
+    nodes = Nodes().start()
+    first = nodes.until(lambda: nodes.leaders, "a leader")[0]
+    others = [id for id in nodes.ids if id != first]
+    nodes.isolate(first)
+    nodes.network.clear()
+    nodes.run(50)
+    assert nodes[first].replica.raft.log.last_index and not nodes[first].replica.raft.commit_index
+    if others_are_emptied:
+        nodes.wipe(*others)
+        nodes.boot(*others)
+    nodes.run(LONG_MS)
+    nodes.write()
+    nodes.heal()
+    nodes.run(2_000)
+    assert nodes.log_of(first)[:2] == nodes.log_of(others[0])[:2]
+
+
+def test_member_that_was_down_while_all_others_were_replaced_rejoins():
+    nodes = used(5)
+    nodes.kill("n5")
+    for id in nodes.ids[:4]:
+        nodes.wipe(id)
+        nodes.boot(id)
+        leader = nodes.led(other_than=id)
+        nodes.run(1_000)
+        assert nodes.call(leader, MembershipChange(0, renew=(id,))).outcome == Outcome.DONE
+        nodes.run(5_000)
+    nodes.boot("n5")
+    nodes.until(lambda: nodes.has_caught_up("n5"), "n5 has the log")
+
+
+def test_leader_that_names_no_data_directories_is_followed():
+    nodes = used()
+    nodes.kill("n1", "n2")
+    nodes["n3"].hear("n1", Heartbeat(nodes["n3"].term + 1, 0, 1))
+    nodes.run(10)
+    assert nodes["n3"].replica.raft.leader == "n1"

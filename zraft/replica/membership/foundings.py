@@ -1,0 +1,169 @@
+"""Keeps nodes that have lost their data from founding the cluster again, and two foundings apart. No I/O.
+
+Nodes with empty logs *found* a cluster when they elect its first leader. They cannot tell by themselves that it was
+founded before, so a majority of them would replace its data. Two rules prevent that:
+
+1. An empty node that learns of the cluster neither stands, nor votes for an empty log (`Policy.is_founded`). Nodes that
+   have data tell it so, and it waits a while for their answers (`Settings.founding_wait_ms`). If it was registered with
+   another data directory, it records that on disk.
+2. If no node with data could answer, there are two foundings. Their terms and indexes look alike, so a node takes no
+   message of a leader or candidate before it knows that both are *related*. A leader registers whoever answers, so the
+   check comes before any answer.
+
+Two nodes are related if the sender has registered the receiver's data directory. Or the sender has registered so many
+of the receiver's voters that every quorum has one of them. That one has had committed entries, and so has founded
+nothing since. Nothing of this is stored: a node without a quorum of its own founding just never gets a leader.
+"""
+
+from collections.abc import Callable
+from math import inf
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zraft.raft.core import Raft
+from zraft.raft.messages import (
+    AppendEntries,
+    Heartbeat,
+    InstallSnapshot,
+    PreVote,
+    PreVoteResponse,
+    RequestVote,
+    TimeoutNow,
+)
+from zraft.raft.quorum import majority
+from zraft.raft.types import EntryKind, NodeId
+from zraft.replica.membership.generations import LASTING_TIMEOUTS, Generations
+from zraft.replica.reminders import Reminders
+from zraft.wire import split_brain
+
+FOUNDED = "the cluster exists already"
+LOST_DATA = "it is registered with another data directory"
+"""The two codes in `PreVoteResponse.reason` for an empty node. Peers compare these bytes, so never reword them."""
+_FROM_LEADER = (AppendEntries, InstallSnapshot, TimeoutNow)
+_BEFORE_FIRST_COMMIT = (EntryKind.MEMBERSHIP, EntryKind.NOOP, EntryKind.SESSION, EntryKind.TICK)
+"""The entries that a leader may append while it has committed nothing."""
+
+
+class _OtherLeader(NamedTuple):
+    """The leader of another founding, and when it was last heard."""
+
+    node: NodeId = ""
+    heard_at: float = -inf
+
+
+class Foundings:
+    """Judges each message of this node's generation, before the core gets it."""
+
+    def __init__(
+        self,
+        raft: Raft,
+        generations: Generations,
+        send: Callable[[NodeId, PreVoteResponse], object],
+        log: Callable[[str, str], None],
+    ) -> None:
+        self._raft = raft
+        self._generations = generations
+        self._send = send
+        self._reminders = Reminders(lambda warning: log("ERROR", warning))
+        self._has_admitted_leader = False
+        self._other_leader = _OtherLeader()
+        if generations.mark.has_lost_data:
+            raft.set_policy(replace(raft.policy, is_founded=True))
+
+    def admits(self, source: NodeId, message: object, now: float) -> bool:
+        """Return whether the core may get this message."""
+        raft = self._raft
+        if isinstance(message, _FROM_LEADER):
+            # These go only to registered nodes, but an old data directory may have been put back at this start.
+            return self._has_admitted_leader or raft.leader is not None or not raft.log.last_index
+        if isinstance(message, Heartbeat):
+            is_admitted = message.promised_by == raft.settings.disk_id or self._admits_leader(source, message, now)
+            self._has_admitted_leader |= is_admitted
+            return is_admitted
+        if isinstance(message, (PreVote, RequestVote)):
+            return self._admits_candidate(source, message, now)
+        if isinstance(message, PreVoteResponse) and message.reason in (FOUNDED, LOST_DATA):
+            self._learn_of_cluster(now, has_lost_data=message.reason == LOST_DATA)
+            return False
+        return True
+
+    def _admits_leader(self, source: NodeId, message: Heartbeat, now: float) -> bool:
+        """Return whether to follow a leader that has not registered this data directory."""
+        raft = self._raft
+        if not raft.log.last_index:
+            if message.promised_by:
+                self._learn_of_cluster(now, has_lost_data=True)
+            return True
+        if message.disk_ids is None:  # They follow once this node has been silent. A leader of 0.21 sends none.
+            return not message.promised_by
+        if self._is_related(message.disk_ids):
+            return True
+        if not (self._has_data or raft.hears_leader()):
+            raft.forget_log(now)
+            return True
+        self._other_leader = _OtherLeader(source, now)
+        self._reminders.log(self.warnings(now), now)
+        return False
+
+    def _admits_candidate(self, source: NodeId, message: PreVote | RequestVote, now: float) -> bool:
+        raft = self._raft
+        if not message.last.index:
+            if isinstance(message, PreVote) and source in raft.peers and self._has_data:
+                reason = LOST_DATA if raft.memberships.has_lost_data(source, message.disk_id) else FOUNDED
+                self._send(source, PreVoteResponse(0, False, reason, raft.settings.disk_id))
+            return True
+        if message.registered_as == raft.settings.disk_id:
+            return True
+        if not raft.log.last_index:
+            if message.registered_as and not message.is_founding:
+                self._learn_of_cluster(now, has_lost_data=True)
+            return True
+        return message.disk_ids is None or self._is_related(message.disk_ids)
+
+    def _learn_of_cluster(self, now: float, *, has_lost_data: bool) -> None:
+        """Keep this node from founding a cluster, if it is empty."""
+        raft = self._raft
+        if raft.log.last_index:
+            return
+        if not raft.policy.is_founded:
+            raft.set_policy(replace(raft.policy, is_founded=True))
+        if has_lost_data and not self._generations.mark.has_lost_data:
+            self._generations.store(replace(self._generations.mark, has_lost_data=True))
+            self._reminders.log([split_brain.about_lost_data()], now)
+
+    def _is_related(self, disk_ids: tuple[str, ...]) -> bool:
+        """Return whether the sender of these registered data directories is of this node's founding."""
+        own = self._raft.memberships.current
+        shared = sum(own.disk_ids.get(voter) in disk_ids for voter in own.voters)
+        # Rival first leaders may share only one voter. Its vote shows that their entries differ in the term.
+        return shared > (len(own.voters) - majority(len(own.voters)) if self._has_data else 0)
+
+    @property
+    def _has_data(self) -> bool:
+        """Whether this node's log shows that an entry was committed."""
+        log = self._raft.log
+        if log.commit_index:
+            return True
+        return any(log.entry(index).kind not in _BEFORE_FIRST_COMMIT for index in range(1, log.last_index + 1))
+
+    def other_leader(self, now: float) -> NodeId:
+        """Return the leader of another founding that was heard lately; empty if there is none."""
+        lasts_ms = LASTING_TIMEOUTS * self._raft.settings.election_timeout_upper_ms
+        return self._other_leader.node if now < self._other_leader.heard_at + lasts_ms else ""
+
+    def stays_out(self, now: float) -> str:
+        """Return why this node follows no leader although there is one, with the fix; empty if that is not so."""
+        other = self.other_leader(now)
+        if not other or self._raft.leader is not None:
+            return ""
+        return split_brain.about_other_founding(self._raft.id, other)
+
+    def warnings(self, now: float) -> list[str]:
+        """Return what the operator must know about another founding, or about this node's lost data."""
+        raft = self._raft
+        if raft.policy.is_founded and not raft.log.last_index and raft.leader is None:
+            return [split_brain.about_lost_data()]
+        if (other := self.other_leader(now)) and raft.leader is not None:
+            return [split_brain.about_second_cluster(other)]
+        return [*filter(None, [self.stays_out(now)])]
