@@ -1,7 +1,8 @@
 """What commands do to the cluster of one host: create it, start its `zraft.supervisor`, change it and recover it.
 
 * `launch`, `run_directory`: from the options of ``zraft cluster up`` to a configuration, a lock and a supervisor.
-  `existing_data` refuses the data of another cluster, and `fresh_losses` lists the settings that ``--fresh`` drops.
+  `existing_data` refuses the data of another cluster, and `lost_majority` too little data for a quorum. `fresh_losses`
+  lists the settings that ``--fresh`` drops.
 * `floating_ip`, `own_machines`: the user's addresses and classes at a start. `file_flags` saves them in the
   configuration.
 * `job`, a package: the steps of ``zraft job set``, and the notes on the user's hooks.

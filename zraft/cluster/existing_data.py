@@ -1,5 +1,6 @@
-"""Checks that the data on disk belongs to the cluster of a configuration file, and says how to start without it."""
+"""Checks that a cluster can start with the data on disk, and says how to start without it."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 from zraft.config import Config
@@ -18,6 +19,24 @@ def refuse_renamed(settings: Config) -> None:
     )
 
 
+def without_log(settings: Config) -> list[str]:
+    """Return the nodes that have not begun a log."""
+    return [node.id for node in settings.nodes if not any(settings.data_directory(node.id).glob("*.wal"))]
+
+
+def is_partly_empty(settings: Config) -> bool:
+    """Return whether some nodes seem to have no entries, while others have a log. No entry is read for that."""
+    try:
+        absent = without_log(settings)
+        if absent or len(settings.nodes) == 1:
+            return 0 < len(absent) < len(settings.nodes)
+        # An emptied node that has run beside a survivor has a log again, and has noted its loss in this file.
+        directories = (settings.data_directory(node.id) for node in settings.nodes)
+        return any((each / "generation.json").exists() and not _has_synced_entry(each) for each in directories)
+    except OSError:  # The node reports it.
+        return False
+
+
 def how_to_start_empty(settings: Config) -> str:
     """Return what to delete for an empty cluster. That is never a directory that holds the configuration too."""
     directories = [Path(settings.storage.directory)]
@@ -30,16 +49,32 @@ def how_to_start_empty(settings: Config) -> str:
 def _cluster_id_in(directory: Path) -> int | None:
     """Return the cluster id in a node's log; None if there is no readable one."""
     try:
-        files = sorted(directory.iterdir())
-        from zraft.storage import segments  # noqa: PLC0415 - a first start is faster without it
+        for _, block in _first_blocks(directory):
+            from zraft.storage import segments  # noqa: PLC0415 - a first start is faster without it
 
-        for path in files:
-            if segments.serial_of(path.name) is None:
-                continue
-            with path.open("rb") as file:
-                header = segments.decode_header(file.read(segments.BLOCK_BYTES))
+            header = segments.decode_header(block)
             if isinstance(header, segments.Header):
                 return header.cluster_id
     except OSError:  # The node creates a missing directory, and reports any other error.
         return None
     return None
+
+
+def _has_synced_entry(directory: Path) -> bool:
+    from zraft.storage.recovery import SlotReader  # noqa: PLC0415 - most starts are faster without it
+
+    slots = SlotReader()
+    for serial, block in _first_blocks(directory):
+        slots.read(block, serial)
+    return slots.newest is not None and slots.newest.last.index > 0
+
+
+def _first_blocks(directory: Path) -> Iterator[tuple[int, bytes]]:
+    """Yield the number and the first block of each segment of a log."""
+    files = sorted(directory.iterdir())
+    from zraft.storage import segments  # noqa: PLC0415 - a first start is faster without it
+
+    for path in files:
+        if (serial := segments.serial_of(path.name)) is not None:
+            with path.open("rb") as file:
+                yield serial, file.read(segments.BLOCK_BYTES)

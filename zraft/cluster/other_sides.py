@@ -105,7 +105,7 @@ def _ask_until_settled(config: Config, hosts: Sequence[MemberHost]) -> _Answers:
 
 
 def _related(config: Config, hosts: Sequence[MemberHost], warnings: list[str]) -> Iterator[Status]:
-    """Yield the status of each node of a related side that answers."""
+    """Yield the status of each node of a related side that answers; raise `InvalidRequest` if a stranger leads."""
     disk_ids = {host.disk_id for host in hosts if host.disk_id}
     unasked = {(host.node, host.endpoints.client) for host in hosts if host.endpoints is not None}
     while unasked:
@@ -120,5 +120,12 @@ def _related(config: Config, hosts: Sequence[MemberHost], warnings: list[str]) -
             )
             continue
         for status in (read_status(reply.result) for reply in replies.values() if reply is not None):
-            if status is not None and (not disk_ids or side_of(status).is_related(disk_ids)):
+            if status is None:
+                continue
+            if not disk_ids or side_of(status).is_related(disk_ids):
                 yield status
+            elif leader := side_of(status).leader:
+                raise InvalidRequest(
+                    f"{leader} leads another cluster with this id, as after nodes have lost their data. To keep the"
+                    f" data here, first save a backup of {leader}, and stop its side; see zraft help backup"
+                )

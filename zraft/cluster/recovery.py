@@ -26,6 +26,9 @@ of one generation are a *side*. Each data directory has a generation file, whose
 generation, the members of earlier ones (`former`), and the newest other generation that it has seen with a leader
 (`rival`).
 
+**Only the operator chooses between two foundings.** Nodes without data may have founded the cluster again while the
+survivor was down; see `zraft.replica.membership.foundings`. Nothing in the logs says whose data matters.
+
 **A crash never leaves two clusters.** The steps of a recovery are ordered so that a crash between two of them leaves
 either a cluster without a quorum or the new one. Before any old directory is renamed, the configuration is changed
 to name only the survivor, as a node that joins. So no node that finds its data directory missing bootstraps a
@@ -37,6 +40,7 @@ import secrets
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
+from itertools import combinations
 from pathlib import Path
 
 import msgspec
@@ -59,6 +63,7 @@ from zraft.raft.types import (
     Term,
     decode_membership,
 )
+from zraft.replica.membership.foundings import is_in_every_quorum, shows_commit
 from zraft.storage import data_directory, failures, generation_file, snapshots
 from zraft.storage.data_directory import RECOVERING, RESTORING, create_from_snapshot, describe_snapshot
 from zraft.storage.filesystem import FileSystem, OsFileSystem
@@ -106,6 +111,23 @@ class Survivor(msgspec.Struct):
     """The content of its generation file."""
     is_mark_damaged: bool = False
     """Whether that file cannot be read."""
+    has_data: bool = False
+    """Whether its log shows that an entry was committed."""
+
+    @property
+    def disk_ids(self) -> Mapping[NodeId, str]:
+        """The data directories that its log registers."""
+        return self.membership.disk_ids if self.membership else {}
+
+    def is_apart_from(self, other: "Survivor") -> bool:
+        """Return whether two logs are of different foundings, so that their terms and indexes cannot be compared."""
+        if not (self.disk_ids and other.disk_ids) or self.mark.generation != other.mark.generation:
+            return False
+        return not (self._would_follow(other) or other._would_follow(self))
+
+    def _would_follow(self, other: "Survivor") -> bool:
+        theirs = other.disk_ids.values()
+        return self.disk_id in theirs or is_in_every_quorum(theirs, self.membership or Membership(()))
 
     @property
     def is_short(self) -> bool:
@@ -153,11 +175,11 @@ def find(config: Config, progress: Callable[[str], None]) -> list[Survivor]:
                 raise ConfigError(
                     f"{node.id} is running with the data in {directory}; stop all nodes first: zraft cluster down"
                 )
-            found.append(_read(fs, directory, config.cluster_id, node.id, progress))
+            found.append(read_survivor(fs, directory, config.cluster_id, node.id, progress))
     return found
 
 
-def _read(
+def read_survivor(
     fs: OsFileSystem, directory: Path, cluster_id: int, node: NodeId, progress: Callable[[str], None]
 ) -> Survivor:
     """Read one data directory. Damage is not raised, but recorded in the result."""
@@ -190,6 +212,8 @@ def _read(
         survivor.last = snapshot.last
     if survivor.last < found.acknowledged:
         survivor.lost = found.acknowledged
+    committed = found.newest_slot.committed.index if found.newest_slot else 0
+    survivor.has_data = bool(committed or snapshot) or shows_commit(survivor.entries)
     membership_entries = [entry for entry in survivor.entries if entry.kind == EntryKind.MEMBERSHIP]
     if membership_entries:
         survivor.membership = decode_membership(membership_entries[-1].data)
@@ -294,7 +318,10 @@ class Plan(msgspec.Struct, frozen=True):
     @property
     def missing(self) -> list[NodeId]:
         """Voters whose logs are missing, damaged or short; entries that only they had are lost."""
-        whole = {self.chosen.node, *(other.node for other in self.others if other.is_whole)}
+        whole = {self.chosen.node}
+        for other in self.others:
+            if other.is_whole and self.membership.disk_ids.get(other.node, other.disk_id) == other.disk_id:
+                whole.add(other.node)
         voters = dict.fromkeys((*self.membership.voters, *self.membership.outgoing))
         return [node for node in voters if node not in whole]
 
@@ -323,13 +350,20 @@ def plan(config: Config, survivors: Iterable[Survivor], node: NodeId | None = No
     StorageError
         No log can be read.
     InvalidRequest
-        The quorum is not lost, or there is no readable log of `node`.
+        The quorum is not lost, there is no readable log of `node`, or `node` is needed to choose a founding.
     """
     survivors = list(survivors)
     readable = [survivor for survivor in survivors if not survivor.damage]
     if not readable:
         raise _no_readable_log(config, survivors)
-    best = max(readable, key=lambda survivor: survivor.last)
+    named = next((each for each in readable if each.node == node), None)
+    if node is not None and named is None:
+        have = ", ".join(each.node for each in readable)
+        raise InvalidRequest(f"{node}: no readable log of this node is here; there are logs of {have}")
+    if named is None and (rivals := rival_foundings(readable)):
+        raise InvalidRequest(_how_to_choose(rivals, readable))
+    readable = _founding_of(named or most_advanced(readable), readable)
+    best = most_advanced(readable)
     membership = best.membership or Membership(config.initial_voters)
     # The nodes that could vote. A directory with another disk_id than the registered one is not that voter.
     usable = {
@@ -349,11 +383,40 @@ def plan(config: Config, survivors: Iterable[Survivor], node: NodeId | None = No
             f"the quorum is not lost: the complete logs of {', '.join(sorted(usable))} are here, a majority of the"
             f" voters {', '.join(membership.voters)}; start them with: zraft cluster up"
         )
-    chosen = best if node is None else next((each for each in readable if each.node == node), None)
-    if chosen is None:
-        have = ", ".join(each.node for each in readable)
-        raise InvalidRequest(f"{node}: no readable log of this node is here; there are logs of {have}")
+    chosen = named or best
     return Plan(chosen, tuple(each for each in survivors if each is not chosen), membership)
+
+
+def most_advanced(readable: Iterable[Survivor]) -> Survivor:
+    """Return the most up-to-date log. One of another founding that has committed nothing does not count."""
+    readable = list(readable)
+    with_data = [each for each in readable if each.has_data]
+    related = [each for each in readable if each.has_data or not any(map(each.is_apart_from, with_data))]
+    return max(related, key=lambda each: each.last)
+
+
+def rival_foundings(readable: Iterable[Survivor]) -> tuple[Survivor, ...]:
+    """Return two logs with data of different foundings; empty if there are none."""
+    pairs = combinations((each for each in readable if each.has_data), 2)
+    return next(((one, other) for one, other in pairs if one.is_apart_from(other)), ())
+
+
+def _founding_of(survivor: Survivor, readable: list[Survivor]) -> list[Survivor]:
+    """Return the logs of the founding of `survivor`. A node that both foundings have registered is left out."""
+    strangers = [each for each in readable if each.is_apart_from(survivor)]
+    return [each for each in readable if all(map(each.is_apart_from, strangers))]
+
+
+def _how_to_choose(rivals: Iterable[Survivor], readable: list[Survivor]) -> str:
+    choices = []
+    for side in (_founding_of(each, readable) for each in rivals):
+        best = most_advanced(side)
+        names = " ".join(each.node for each in side)
+        choices.append(f"--node {best.node} keeps the data of {names} (up to entry {best.last.index})")
+    return (
+        "the logs here are of two clusters, since nodes without data have founded another one, so choose:"
+        f" {', and '.join(choices)}; see zraft help backup"
+    )
 
 
 def _no_readable_log(config: Config, survivors: list[Survivor]) -> NotFound | StorageError:
@@ -398,7 +461,9 @@ def losses(plan: Plan) -> list[str]:
             " acknowledged to clients"
         )
     for other in plan.others:
-        if not other.damage and other.last > chosen.last:
+        if other.is_apart_from(chosen):
+            lines.append(f"lost: all that {other.node} has, since it belongs to another cluster with this id")
+        elif not other.damage and other.last > chosen.last:
             lines.append(
                 f"lost: entries that only {other.node} has, up to entry {other.last.index} of term {other.last.term},"
                 " although its log is here"

@@ -199,14 +199,14 @@ class Replica:
         self, source: NodeId, message: Message | Inquiry | Report | AddressClaim | AddressAnswer, address: str
     ) -> None:
         """Handle a message of this node's generation."""
+        if not self._parts.foundings.admits(source, message, self._turn.now):
+            return
         if isinstance(message, (Inquiry, Report)):
             self._parts.verifier.receive(source, message, self._turn.now)
             self._quiet.need_parts(self._parts.verifier.due_at)
             return
         if isinstance(message, (AddressClaim, AddressAnswer)):
             self.moves.receive(source, message, self._turn.now)
-            return
-        if not self._parts.foundings.admits(source, message, self._turn.now):
             return
         if not self.moves.admits(source, address, message, self._turn.now):
             return

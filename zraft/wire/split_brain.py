@@ -131,9 +131,16 @@ def about_other_founding(node: NodeId, leader: NodeId) -> str:
     """Return why a node that has data does not follow a leader, and how to keep either side."""
     return (
         f"{node} stays out: nodes without data have founded another cluster, which {leader} leads.  To keep the data of"
-        f" {node}: stop all nodes; on {node}, zraft cluster recover.  To keep that of {leader}: zraft snapshot save"
-        f" FILE --node {node} --stale; stop {node}; move its data directory aside; start {node}.  See zraft help backup"
+        f" {node}: zraft snapshot save FILE --node {leader}; stop all nodes; on {node}, zraft cluster recover --node"
+        f" {node}; join the others again without their data.  To keep that of {leader}: zraft snapshot save FILE --node"
+        f" {node} --stale; stop {node}; move its data directory aside; start {node}.  See zraft help backup"
     )
+
+
+def about_side(nodes: Iterable[NodeId], side: Side) -> str:
+    """Return what the nodes of one founding have, so that the operator can choose."""
+    last_write = f"; {_last_write(side)}" if side.last_write_index else ""
+    return f"The side of {' '.join(nodes)} has entries up to {side.commit_index}{last_write}."
 
 
 def about_second_cluster(leader: NodeId) -> str:

@@ -35,7 +35,7 @@ from zraft.wire import split_brain
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
 from zraft.wire.script_lease import RunState
 from zraft.wire.sides import leading, rival_sides, side_of
-from zraft.wire.voter_count import ARRIVING, CUT_OFF, VoterCount, voter_count
+from zraft.wire.voter_count import ARRIVING, BLANK, CUT_OFF, VoterCount, voter_count
 from zraft.wire.voters import Voters
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
@@ -242,7 +242,21 @@ def _nodes_out(nodes: VoterCount) -> Iterator[Finding]:
         kind = Kind.VOTER_OUT if any(each.node in nodes.voters.names for each in out) else Kind.OTHER_NODE_OUT
         verb = "stays" if len(out) == 1 else "stay"
         text = f"{' '.join(each.node for each in out)} {verb} out."
-        yield Finding(kind, Level.DEGRADED, text, _split_brain_steps(out[0].stays_out))
+        why, *steps = _split_brain_steps(out[0].stays_out)
+        yield Finding(kind, Level.DEGRADED, text, (why, *_about_foundings(nodes, out), *steps))
+
+
+def _about_foundings(nodes: VoterCount, out: list[Status]) -> list[str]:
+    """Return a statement on each side, if nodes stay out because of another founding."""
+    leader = leading(nodes.known)
+    if leader is None or any(each.generation != leader.generation for each in out):
+        return []
+    followers = [each.node for each in nodes.known.values() if each.leader == leader.node]
+    best = max(out, key=lambda each: each.commit_index)
+    return [
+        split_brain.about_side((each.node for each in out), side_of(best)),
+        split_brain.about_side(followers, side_of(leader)),
+    ]
 
 
 def _split_brain_steps(advice: str) -> tuple[str, ...]:
@@ -252,13 +266,22 @@ def _split_brain_steps(advice: str) -> tuple[str, ...]:
 
 def _strangers(nodes: VoterCount) -> Iterator[Finding]:
     """Yield a finding if unrelated clusters with the same id each have a leader."""
-    leaders = {each.generation: each.node for each in nodes.known.values() if each.leader == each.node}
+    leaders: list[Status] = []
+    for each in nodes.known.values():
+        if each.leader == each.node and all(_are_strangers(each, other) for other in leaders):
+            leaders.append(each)
     if len(leaders) > 1:
         advice = (
-            f"{' and '.join(leaders.values())} lead different clusters with one id, and each runs the job. "
+            f"{' and '.join(each.node for each in leaders)} lead different clusters with one id, and each runs the job. "
             "Stop the nodes of the wrong one, and join them again. Run: zraft help backup"
         )
         yield Finding(Kind.STRANGERS, Level.DEGRADED, advice=(advice,))
+
+
+def _are_strangers(one: Status, other: Status) -> bool:
+    ours, theirs = side_of(one), side_of(other)
+    is_other_founding = bool(ours.disk_ids and theirs.disk_ids) and not ours.is_related(theirs.disk_ids)
+    return is_other_founding or one.generation != other.generation
 
 
 def _unrecorded(nodes: VoterCount) -> Iterator[Finding]:
@@ -308,13 +331,28 @@ def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float
         advice = (_about_stalled(nodes, answering), *_about_down(nodes, processes))
     elif nodes.spare < 0 and not _is_deposed_soon(nodes):
         text = f"No quorum: {_how_many(nodes)}, {_are_needed(voters)}."
-        advice = (_about_stalled(nodes, answering), *_to_start(nodes, processes))
+        advice = _about_lost_majority(nodes) or (_about_stalled(nodes, answering), *_to_start(nodes, processes))
     else:
         text = f"Election pending: {_how_many(nodes)}, {_are_needed(voters)}."
         takes = "longer on slow hosts" if about_slow_nodes(nodes) else "about a second"
         election = f"An election takes {takes}. If this lasts, see why. Run: zraft events"
         advice = (about_links(nodes) or election, *_about_down(nodes, processes))
     return Finding(Kind.NO_LEADER, Level.NO_LEADER, f"{text} Writes {writes}.", advice)
+
+
+def _about_lost_majority(nodes: VoterCount) -> tuple[str, ...]:
+    """Return how to keep the data, if so many voters have lost theirs that starting the others would not help."""
+    empty = [name for name in nodes.answering if nodes.stalled.get(name) == BLANK]
+    survivors = [name for name in nodes.up if nodes.known[name].commit_index]
+    is_replicas = bool(hosts_of(nodes.known.values()))  # They have no ``recover``.
+    if is_replicas or not survivors or nodes.voters.has_majority({*nodes.voters.names} - {*empty}):
+        return ()
+    best = max(survivors, key=lambda name: nodes.known[name].commit_index)
+    return (
+        f"{are(empty)} without data, and cannot vote. The data is left on {listed(survivors)}.",
+        f"To keep it: zraft snapshot save FILE --node {best} --stale; stop all nodes; on {best}, zraft cluster recover",
+        "See zraft help backup",
+    )
 
 
 def _about_heard_leader(nodes: VoterCount) -> str:

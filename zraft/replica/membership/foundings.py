@@ -15,7 +15,7 @@ of the receiver's voters that every quorum has one of them. That one has had com
 nothing since. Nothing of this is stored: a node without a quorum of its own founding just never gets a leader.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 from math import inf
 from typing import NamedTuple
 
@@ -32,10 +32,11 @@ from zraft.raft.messages import (
     TimeoutNow,
 )
 from zraft.raft.quorum import majority
-from zraft.raft.types import EntryKind, NodeId
+from zraft.raft.types import Entry, EntryKind, Membership, NodeId
 from zraft.replica.membership.generations import LASTING_TIMEOUTS, Generations
 from zraft.replica.reminders import Reminders
 from zraft.wire import split_brain
+from zraft.wire.comparison import Inquiry
 
 FOUNDED = "the cluster exists already"
 LOST_DATA = "it is registered with another data directory"
@@ -43,6 +44,17 @@ LOST_DATA = "it is registered with another data directory"
 _FROM_LEADER = (AppendEntries, InstallSnapshot, TimeoutNow)
 _BEFORE_FIRST_COMMIT = (EntryKind.MEMBERSHIP, EntryKind.NOOP, EntryKind.SESSION, EntryKind.TICK)
 """The entries that a leader may append while it has committed nothing."""
+
+
+def shows_commit(entries: Iterable[Entry]) -> bool:
+    """Return whether a log has an entry that no leader appends before its first commit."""
+    return any(entry.kind not in _BEFORE_FIRST_COMMIT for entry in entries)
+
+
+def is_in_every_quorum(disk_ids: Collection[str], membership: Membership) -> bool:
+    """Return whether each quorum of a membership has a voter with one of these data directories."""
+    shared = sum(membership.disk_ids.get(voter) in disk_ids for voter in membership.voters)
+    return shared > len(membership.voters) - majority(len(membership.voters))
 
 
 class _OtherLeader(NamedTuple):
@@ -72,7 +84,7 @@ class Foundings:
             raft.set_policy(replace(raft.policy, is_founded=True))
 
     def admits(self, source: NodeId, message: object, now: float) -> bool:
-        """Return whether the core may get this message."""
+        """Return whether this node may take this message."""
         raft = self._raft
         if isinstance(message, _FROM_LEADER):
             # These go only to registered nodes, but an old data directory may have been put back at this start.
@@ -81,6 +93,8 @@ class Foundings:
             is_admitted = message.promised_by == raft.settings.disk_id or self._admits_leader(source, message, now)
             self._has_admitted_leader |= is_admitted
             return is_admitted
+        if isinstance(message, Inquiry):  # A comparison with another founding would outvote this node's data.
+            return source == raft.leader and source != self.other_leader(now)
         if isinstance(message, (PreVote, RequestVote)):
             return self._admits_candidate(source, message, now)
         if isinstance(message, PreVoteResponse) and message.reason in (FOUNDED, LOST_DATA):
@@ -135,17 +149,16 @@ class Foundings:
     def _is_related(self, disk_ids: tuple[str, ...]) -> bool:
         """Return whether the sender of these registered data directories is of this node's founding."""
         own = self._raft.memberships.current
-        shared = sum(own.disk_ids.get(voter) in disk_ids for voter in own.voters)
+        if self._has_data:
+            return is_in_every_quorum(disk_ids, own)
         # Rival first leaders may share only one voter. Its vote shows that their entries differ in the term.
-        return shared > (len(own.voters) - majority(len(own.voters)) if self._has_data else 0)
+        return any(own.disk_ids.get(voter) in disk_ids for voter in own.voters)
 
     @property
     def _has_data(self) -> bool:
         """Whether this node's log shows that an entry was committed."""
         log = self._raft.log
-        if log.commit_index:
-            return True
-        return any(log.entry(index).kind not in _BEFORE_FIRST_COMMIT for index in range(1, log.last_index + 1))
+        return bool(log.commit_index) or shows_commit(map(log.entry, range(1, log.last_index + 1)))
 
     def other_leader(self, now: float) -> NodeId:
         """Return the leader of another founding that was heard lately; empty if there is none."""
