@@ -271,8 +271,9 @@ def _strangers(nodes: VoterCount) -> Iterator[Finding]:
         if each.leader == each.node and all(_are_strangers(each, other) for other in leaders):
             leaders.append(each)
     if len(leaders) > 1:
+        names = " and ".join(each.node for each in leaders)
         advice = (
-            f"{' and '.join(each.node for each in leaders)} lead different clusters with one id, and each runs the job. "
+            f"{names} lead different clusters with one id, and each runs the job. "
             "Stop the nodes of the wrong one, and join them again. Run: zraft help backup"
         )
         yield Finding(Kind.STRANGERS, Level.DEGRADED, advice=(advice,))
