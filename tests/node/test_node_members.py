@@ -1,6 +1,7 @@
 """Node processes that join a running cluster, lead it, and leave it."""
 
 import json
+import shutil
 import signal
 from collections.abc import Callable
 from pathlib import Path
@@ -8,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from tests.node.node_rig import ENDS, NodeProcess, NodeRig
-from tests.support.awaiting import eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import config
 from zraft.client.client import Client
+from zraft.errors import InvalidRequest
 from zraft.raft.types import Endpoints
-from zraft.wire.requests import Hello, TransferRequest
+from zraft.wire.requests import Hello, JoinRequest, Outcome, TransferRequest
 
 pytestmark = pytest.mark.processes
 Make = Callable[..., NodeRig]
@@ -150,3 +152,38 @@ def test_priority_decides_who_leads(rig: Make) -> None:
     made.nodes["n3"].signal(signal.SIGTERM)
     assert made.nodes["n3"].ended() == 0
     assert made.settled() == "n2"
+
+
+def test_first_node_of_a_grown_cluster_founds_no_second_one(rig: Make) -> None:
+    one = rig(nodes=1)
+    one.up()
+    without_join = one.file.read_text()
+    second = endpoints(one.place, "n2")
+    with Client(one.config, timeout_s=PATIENCE_S) as client:
+        with pytest.raises(InvalidRequest, match="join: true"):
+            client.members.add("n2", second)
+        reply = one.ask("n1", JoinRequest(0, ("n2",), second), within_s=PATIENCE_S)
+        assert reply is not None and reply.outcome == Outcome.INVALID and "join: true" in reply.message
+        one.document["nodes"][0]["join"] = True
+        one.write()
+        newcomer(one, "n2", "--join")
+        client.members.add("n2", second)
+        until_voting(client, "n1", "n2")
+        one.file.write_text(without_join)  # As in a cluster that has grown with an earlier release.
+        client.members.add("n3", endpoints(one.place, "n3"))
+        one.write()
+    for node in one.nodes.values():
+        node.signal(signal.SIGKILL)
+        node.ended()
+    shutil.rmtree(one.place / "data" / "n1")
+    one.start("n1").printed("not a member of a cluster yet")
+
+
+def test_only_voter_with_join_and_its_data_leads(rig: Make) -> None:
+    one = rig(nodes=1)
+    one.up()
+    one.nodes["n1"].signal(signal.SIGTERM)
+    one.nodes["n1"].ended()
+    one.document["nodes"][0]["join"] = True
+    one.write()
+    assert one.up() == "n1"

@@ -2,6 +2,7 @@
 
 * `actor`: the event loop; start there.
 * `requests`: serves the client socket. `release_link` adds the job's release to a status.
+  `growth` checks the configuration before a cluster of one gets a member.
 * `hooks`: passes the results of hooks and checks to the replica. `preflight_watch` checks that the job could start.
   `job_restart` serves ``zraft job restart``, and `job_reload` takes a new job. Both use `background_reads`.
 * `health`: the process's part of the status. `housekeeping` does the periodic work, and `clean_stop` ends the loop.

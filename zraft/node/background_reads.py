@@ -1,4 +1,4 @@
-"""Reads the job's files in threads, so that a slow file system never blocks the loop."""
+"""Reads the job's files and the configuration in threads, so that a slow file system never blocks the loop."""
 
 import threading
 from collections.abc import Callable
@@ -64,7 +64,7 @@ class BackgroundReads:
             try:
                 self._threads[-1].start()
             except RuntimeError as error:  # The job may have used up the processes of its user.
-                then.append(partial(refuse, f"the job's files could not be read: {error}"))
+                then.append(partial(refuse, f"the files could not be read: {error}"))
                 self._bell.ring()
         self._waiting.append(_Waiting(then, refuse, limit_ms, now_ms + limit_ms))
         self.deadline = min(self.deadline, now_ms + limit_ms)
@@ -78,7 +78,7 @@ class BackgroundReads:
             if each.then:
                 each.then[0]()
             elif now_ms >= each.until_ms:
-                each.refuse(f"the job's files could not be read within {each.limit_ms // 1_000} s; look at their disk")
+                each.refuse(f"the files could not be read within {each.limit_ms // 1_000} s; look at their disk")
             else:
                 self._waiting.append(each)
         self.deadline = min((each.until_ms for each in self._waiting), default=inf)

@@ -12,6 +12,7 @@ from zraft.job.script_env import env_files
 from zraft.machines.keys import rights
 from zraft.node import job_restart
 from zraft.node.background_reads import READ_MS_MAX, BackgroundReads
+from zraft.node.growth import check_growth
 from zraft.node.hooks import Scripts
 from zraft.node.job_reload import JobReloads, NewJob, read_job
 from zraft.node.job_restart import Release
@@ -34,6 +35,7 @@ from zraft.wire.requests import (
     JobReload,
     JoinRequest,
     LinkFaults,
+    MembershipChange,
     Outcome,
     PastEvents,
     Reply,
@@ -89,8 +91,9 @@ class ClientRequests:
                 case PastEvents():
                     self._event_file.ask(client, request, with_values=sees_values(key))
                 case JoinRequest():
-                    joins = Joins(self._job.config, self._replica.raft, self._connections.peers.addresses)
-                    self._transport.reply(client, joins.answer(request, self._clock.now_ms()))
+                    self._grow(client, request.id, partial(self._join, client, request))
+                case MembershipChange() if request.add:
+                    self._grow(client, request.id, partial(self._replica.request, client, request, batch, key))
                 case LinkFaults():
                     self._transport.reply(client, self._connections.faulty_links.apply(request))
                 case HooksRestart():
@@ -107,6 +110,25 @@ class ClientRequests:
                     self._replica.request(client, request, batch, key)
                 case _:
                     self._replica.request(client, request, batch, key)
+
+    def _grow(self, client: bytes, request_id: int, add: Callable[[], None]) -> None:
+        """Call `add`, unless this node is the only voter, and its configuration is unfit for a larger cluster."""
+        raft = self._replica.raft
+
+        def decide(refusal: str) -> None:
+            if refusal:
+                self._transport.reply(client, Reply(request_id, Outcome.INVALID, message=refusal))
+            else:
+                add()
+
+        if raft.memberships.current.voters == (raft.id,):
+            check_growth(self._job.config, raft.id, self.reads, decide, self._clock.now_ms())
+        else:
+            add()
+
+    def _join(self, client: bytes, request: JoinRequest) -> None:
+        joins = Joins(self._job.config, self._replica.raft, self._connections.peers.addresses)
+        self._transport.reply(client, joins.answer(request, self._clock.now_ms()))
 
     def _reload(self, client: bytes, request: JobReload) -> None:
         """Read the node's file, and answer whether its job differs, or why that is refused."""
