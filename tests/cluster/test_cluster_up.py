@@ -262,6 +262,31 @@ def test_cluster_stops_when_its_directory_is_removed(clusters: Cluster):
     assert clusters.foreground is not None
     assert clusters.foreground.wait(PATIENCE_S) == 5
     assert clusters.left() == []
+    assert not clusters.directory.exists()
+
+
+def test_nodes_whose_data_is_deleted_stop_and_stay_down(clusters: Cluster):
+    """Also the node of a job that ignores the stop signal, and has a long stop grace."""
+    job = ("sh", "-c", "trap '' TERM; touch runs; exec sleep 1000")
+    clusters.up("--stop-grace", "600", "--grace", "0.3", "--", *job, nodes=3)
+    eventually("the job runs", (clusters.place / "runs").exists)
+    leader = clusters.leader()
+    lost = [leader, next(node for node in clusters.status() if node != leader)]
+    for node in lost:
+        shutil.rmtree(clusters.directory / "data" / node)
+    eventually("both have failed", lambda: all(clusters.status()[node]["state"] == "failed" for node in lost))
+    clusters.run("kv", "put", "order", "2", "--timeout", "1", code=3)
+    assert not any((clusters.directory / "data" / node).exists() for node in lost)
+
+
+def test_node_whose_data_is_deleted_can_be_replaced(clusters: Cluster):
+    clusters.up(nodes=3)
+    clusters.run("kv", "put", "order", "1")
+    clusters.run("verify")
+    shutil.rmtree(clusters.directory / "data" / "n1")
+    eventually("it has failed", lambda: clusters.status()["n1"]["state"] == "failed")
+    clusters.run("member", "replace", "n1", "--timeout", "30")
+    eventually("all is well", lambda: clusters.run("status", "--strict", code=None).returncode == 0)
 
 
 def test_cluster_stops_when_its_lock_is_replaced(clusters: Cluster):

@@ -51,6 +51,13 @@ def test_second_signal_ends_the_wait():
     assert not node.waits()
 
 
+def test_lost_data_ends_the_wait():
+    node = Node()
+    assert node.waits()
+    node.stop.note_lost_data("the lock was removed")
+    assert not node.waits()
+
+
 def test_lost_guard_ends_the_wait():
     node = Node()
     assert node.waits()

@@ -82,14 +82,7 @@ def run(
             code = identical.run(settings, replica_directory, join=join, status_every_s=status_every, report=report)
         else:
             listening = config.listening(settings, node)
-            code = server.run(
-                settings,
-                node,
-                listening=listening,
-                status_every_s=status_every,
-                watches_lock=supervised is None,
-                report=report,
-            )
+            code = server.run(settings, node, listening=listening, status_every_s=status_every, report=report)
     return code
 
 

@@ -101,8 +101,8 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[Mem
 def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
     """Start a node of this host without its data, if that is bad; return a line about it, or an empty text.
 
-    The data is bad if the node has failed because of it, or has diverged from a majority. Its data directory is
-    renamed. `client.members.renew` then lets the node join again.
+    The data is bad if the node has failed because it is damaged or gone, or has diverged from a majority. Its data
+    directory is renamed. `client.members.renew` then lets the node join again.
 
     Raises
     ------
@@ -119,12 +119,14 @@ def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
                 f"{node} has diverged from the others, and still has its data;"
                 " on its host, stop it, move its data directory aside and start it; then repeat this command"
             )
+        directory = settings.data_directory(node)
+        has_failed = row is not None and row["state"] == State.FAILED
+        # A node that has failed on damaged data advises this very command in its error.
+        is_damaged = row is not None and replace_command(node) in row["reason"]
         if differs:
             supervisor.ask("stop", node, timeout_s=patience_s(settings))
-        # A node that has failed on damaged data advises this very command in its error.
-        elif row is None or row["state"] != State.FAILED or replace_command(node) not in row["reason"]:
+        elif not (has_failed and (is_damaged or not directory.exists())):
             return ""
-        directory = settings.data_directory(node)
         old_directory = set_aside(directory) if directory.exists() else None
         message = supervisor.ask("start", node, timeout_s=patience_s(settings)).message
     if differs:

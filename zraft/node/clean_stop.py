@@ -67,6 +67,7 @@ class CleanStop:
         self._patience_ms = patience_ms
         self._stopping = False
         """Whether the stop has been announced."""
+        self._has_lost_data = False
         self._scripts_ms = scripts_ms
         self.is_supervised = is_supervised
         self._extend_at_ms = -math.inf
@@ -75,6 +76,14 @@ class CleanStop:
         """Until when the last signal that the cluster is shutting down counts; None if none does."""
         self.deadline = math.inf
         """When to stop even if the leadership transfer has not finished."""
+
+    def note_lost_data(self, why: str) -> None:
+        """Log that the data directory is gone, and let no stop wait for the job. Any thread may call this.
+
+        During a stop grace, the node would go on acknowledging writes that are in no file.
+        """
+        self._has_lost_data = True
+        logger.error("{}", why)
 
     def finished(self) -> bool:
         """Return whether the loop must end: a stop was requested, and the transfer is over or has taken too long.
@@ -119,7 +128,7 @@ class CleanStop:
         """Let the job finish; return whether it still runs. A second signal leaves it only the short grace period."""
         if self._guard.closed is not None or not self._replica.placement.finish_before_shutdown():
             return False
-        if len(self.signals.numbers) > 1:
+        if len(self.signals.numbers) > 1 or self._has_lost_data:
             return False
         now_ms = self._clock.now_ms()
         if now_ms >= self._extend_at_ms:

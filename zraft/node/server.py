@@ -49,7 +49,6 @@ def run(
     *,
     listening: NodeConfig | None = None,
     status_every_s: float | None = None,
-    watches_lock: bool = True,
     directory: ReplicaDirectory | None = None,
     on_ready: Callable[[], None] | None = None,
     resets: bool = False,
@@ -63,8 +62,6 @@ def run(
         The node with the endpoints to which it binds, if they differ from those that others use.
     status_every_s
         How often to log a line of status; None for never.
-    watches_lock
-        Whether to stop when the lock file of the data directory is removed. A supervisor watches its own instead.
     directory
         The data directory, if the node is one of identical replicas.
     on_ready
@@ -90,10 +87,10 @@ def run(
         lambda: (publisher.role, publisher.term),
         lambda level, message: publisher.publish(LogEvent(level=level, message=message)),
     )
-    watch = LockWatch(config.data_directory(node_id) / LOCK_NAME, logger.error) if watches_lock else None
+    watch = LockWatch(config.data_directory(node_id) / LOCK_NAME, node.actor.stop.note_lost_data)
     try:
         # Warn of file permissions, unless there is a supervisor, which does that for all its nodes.
-        warnings = mode_warnings(config) if watches_lock else ()
+        warnings = () if node.actor.stop.is_supervised else mode_warnings(config)
         for warning in warnings:
             logger.warning("{}", warning)
         if directory is not None:
@@ -105,14 +102,13 @@ def run(
         code = _finish(node)
     except BaseException as error:
         _failed(node, error)
-        if watch is not None and watch.look():  # Then the error came from the missing files.
+        if watch.look():  # Then the error came from the missing files.
             raise _lock_lost(watch) from error
         raise
     finally:
-        if watch is not None:
-            watch.close()
+        watch.close()
         _close(node)
-    if watch is not None and watch.lost:
+    if watch.lost:
         raise _lock_lost(watch)
     return code
 
