@@ -107,6 +107,35 @@ def test_replicas_are_restored_from_a_backup(name):
     stop(*running)
 
 
+@pytest.mark.parametrize("has_stopped", [False, True])
+def test_writes_of_the_last_replica_with_data_are_restored(name, has_stopped):
+    """Follows the steps for lost data in the manual."""
+
+    def start(host):
+        return name.start_replica(host, ZRAFT_STORAGE_DIRECTORY=f"volume{host}")
+
+    name.has(1, 2, 3)
+    running = {host: start(host) for host in (1, 2, 3)}
+    led(3)
+    name.run("kv", "put", "order", "42")
+    name.run("verify")  # It waits until every replica has applied the write.
+    for host in (1, 2, 3) if has_stopped else (1, 2):
+        running[host].kill()
+        running[host].wait()
+    for host in (1, 2):
+        shutil.rmtree(name.place / f"volume{host}")
+    running = {host: each if each.poll() is None else start(host) for host, each in running.items()}
+    eventually("all answer, and none leads", lambda: [not each["leader"] for each in hellos()] == [True] * 3)
+    assert 'see "Lost data" in zraft help containers' in name.run("status")
+    name.run("snapshot", "save", "left.snap", "--stale", ZRAFT_STORAGE_DIRECTORY="volume1")
+    stop(*running.values())
+    name.run("snapshot", "restore", "left.snap")
+    running = [name.start_replica(host) for host in (1, 2, 3)]
+    led(3)
+    assert name.run("kv", "get", "order").strip() == "42"
+    stop(*running)
+
+
 def test_replicas_with_different_secrets_found_nothing(name):
     name.has(1, 2)
     for host in (1, 2):
