@@ -42,6 +42,7 @@ from zraft.raft.types import Endpoints, NodeId, Recovered
 from zraft.replica.environment import Clock
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.membership.autopilot import Discovery
+from zraft.replica.membership.foundings import FOUNDING_TIMEOUTS
 from zraft.storage import generation_file, version_file
 from zraft.storage.data_directory import has_log, refuse_if_unfinished, start_from
 from zraft.storage.filesystem import OsFileSystem
@@ -58,8 +59,6 @@ LOOKUP_AGAIN_S = 2.0
 """How long to wait for a name server, or before asking it again."""
 FIRST_SOONER = 4
 """The factor by which the first election of a new cluster comes sooner than later ones."""
-FOUNDING_TIMEOUTS = 3
-"""For how many election timeouts a majority of a new cluster waits for the other voters."""
 
 
 def open_storage(config: Config, node_id: NodeId) -> Storage:

@@ -90,6 +90,7 @@ class PreCandidate(_Campaign):
                 is_displaced=state.is_displaced,
                 disk_ids=tuple(disk_ids.values()),
                 is_founding=not state.log.commit_index,
+                first_term=state.log.first_term,
             )
             state.send(peer, question)
         self._count()
@@ -146,6 +147,7 @@ class Candidate(_Campaign):
                 is_displaced=state.is_displaced,
                 disk_ids=tuple(disk_ids.values()),
                 is_founding=not state.log.commit_index,
+                first_term=state.log.first_term,
             )
             state.promise(peer, question)
 

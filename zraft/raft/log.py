@@ -65,6 +65,11 @@ class Log:
         """Cluster time of the last entry, which is the latest one, because the time never decreases along a log."""
         return self._entries[-1].time_ms if self._entries else self._base_time_ms
 
+    @property
+    def first_term(self) -> Term:
+        """The term of entry 1; 0 if it is not here."""
+        return self.term_at(1) or 0
+
     def term_at(self, index: Index) -> Term | None:
         """Return the term of the entry at `index`, or None if it is not here.
 

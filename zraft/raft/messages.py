@@ -49,6 +49,8 @@ class PreVote(msgspec.Struct, frozen=True, array_like=True):
     """All data directories that the sender's log registers, by which the receiver knows its cluster."""
     is_founding: bool = False
     """Whether the sender knows of no committed entry."""
+    first_term: Term = 0
+    """The term of the sender's first entry, which tells two foundings apart; 0 if it is compacted."""
 
 
 REMOVED = "it is no member any more"
@@ -88,7 +90,8 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True):
     is_displaced: bool = False
     disk_ids: tuple[str, ...] | None = None
     is_founding: bool = False
-    """These four as in `PreVote`."""
+    first_term: Term = 0
+    """These five as in `PreVote`."""
 
 
 class RequestVoteResponse(msgspec.Struct, frozen=True, array_like=True):
@@ -167,6 +170,8 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     """See `Policy.report`."""
     disk_ids: tuple[str, ...] | None = None
     """As in `PreVote`; None while the receiver answers from its registered data directory."""
+    first_term: Term = 0
+    """As in `PreVote`; also 0 from a leader that has committed nothing, which may just have lost to a rival."""
 
 
 class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):

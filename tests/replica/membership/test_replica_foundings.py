@@ -3,8 +3,8 @@
 import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster
-from zraft.raft.messages import AppendEntries, Heartbeat, PreVote
-from zraft.raft.types import Entry, EntryId, EntryKind
+from zraft.raft.messages import AppendEntries, Heartbeat, PreVote, RequestVote
+from zraft.raft.types import Cause, Entry, EntryId, EntryKind
 from zraft.wire.requests import MembershipChange, Outcome
 
 WAIT_MS = 3_000
@@ -14,8 +14,8 @@ LONG_MS = 20_000
 class Nodes(VirtualCluster):
     """A cluster in which two foundings may have the same terms and indexes."""
 
-    def __init__(self, count=3, seed=0):
-        super().__init__(count, seed, snapshot_bytes=1 << 10)
+    def __init__(self, count=3, seed=0, snapshot_bytes=1 << 10):
+        super().__init__(count, seed, snapshot_bytes=snapshot_bytes)
         self.options = {id: {"raft": {"founding_wait_ms": WAIT_MS}} for id in self.ids}
 
     def _check(self, node):
@@ -183,8 +183,9 @@ def test_survivor_that_was_partitioned_keeps_its_data():
     assert nodes.log_of("n3") == before
 
 
-def test_one_shared_node_without_entries_relates_no_foundings():
-    nodes = Nodes().start()
+def sharing_a_node(writes, **options):
+    """Return two foundings that have both registered one node; also the survivor of the first, and that node."""
+    nodes = Nodes(**options).start()
     leader = nodes.until(lambda: nodes.leaders, "a leader")[0]
     nodes.isolate(leader)
     empty = next(id for id in nodes[leader].replica.raft.memberships.current.disk_ids if id != leader)
@@ -196,11 +197,51 @@ def test_one_shared_node_without_entries_relates_no_foundings():
     nodes.kill(survivor)
     nodes.wipe(leader)
     nodes.boot(leader, empty)
-    nodes.write(40)
+    nodes.write(writes)
+    return nodes, survivor, empty
+
+
+def test_one_shared_node_without_entries_relates_no_foundings():
+    nodes, survivor, _ = sharing_a_node(40)
     nodes.boot(survivor)
     before = nodes.log_of(survivor)
     nodes.run(LONG_MS)
     assert nodes.log_of(survivor)[:2] == before[:2]
+
+
+@pytest.mark.parametrize("kind", [PreVote, RequestVote])
+def test_shared_node_gives_the_first_founding_no_vote(kind):
+    nodes, survivor, shared = sharing_a_node(1, snapshot_bytes=1 << 20)
+    nodes.kill(*(id for id in nodes.ids if id != shared))
+    nodes.run(LONG_MS)
+    before = nodes.log_of(shared)
+    nodes.boot(survivor)
+    raft = nodes[survivor].replica.raft
+    raft.become_follower(100, None, "startup")
+    raft.append([Entry(100, raft.log.last_index + 1, EntryKind.TICK, raft.log.last_time_ms, b"")])
+    if kind is RequestVote:
+        raft.become_candidate(Cause.TIMEOUT, raft.now)
+    nodes.run(LONG_MS)
+    assert not nodes.leaders and nodes.log_of(shared) == before
+
+
+def test_shared_node_takes_nothing_from_a_leader_of_the_first_founding():
+    nodes, survivor, shared = sharing_a_node(1, snapshot_bytes=1 << 20)
+    raft = nodes[shared].replica.raft
+    before = nodes.log_of(shared)
+    nodes[shared].hear(survivor, Heartbeat(100, 0, 1, promised_by=raft.settings.disk_id, first_term=1))
+    nodes[shared].hear(survivor, AppendEntries(100, raft.log.last, 0, []))
+    nodes.run(10)
+    assert nodes.log_of(shared) == before
+
+
+def test_leader_that_was_refused_is_followed_once_it_is_related():
+    nodes = used()
+    leader = nodes.led()
+    follower = next(id for id in nodes.ids if id != leader.id)
+    nodes[follower].hear(leader.id, Heartbeat(leader.term, 0, 1, disk_ids=()))
+    nodes.write()
+    assert nodes.has_caught_up(follower)
 
 
 def test_old_directory_that_is_put_back_takes_no_entry():

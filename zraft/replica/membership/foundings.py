@@ -13,6 +13,9 @@ founded before, so a majority of them would replace its data. Two rules prevent 
 Two nodes are related if the sender has registered the receiver's data directory. Or the sender has registered so many
 of the receiver's voters that every quorum has one of them. That one has had committed entries, and so has founded
 nothing since. Nothing of this is stored: a node without a quorum of its own founding just never gets a leader.
+
+A node that was registered while it was empty may help to found another cluster, and is then registered in both. It has
+kept its term, so the two logs begin in different terms. Such logs are not related, which shows until one is compacted.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -32,12 +35,14 @@ from zraft.raft.messages import (
     TimeoutNow,
 )
 from zraft.raft.quorum import majority
-from zraft.raft.types import Entry, EntryKind, Membership, NodeId
+from zraft.raft.types import Entry, EntryKind, Membership, NodeId, Term
 from zraft.replica.membership.generations import LASTING_TIMEOUTS, Generations
 from zraft.replica.reminders import Reminders
 from zraft.wire import split_brain
 from zraft.wire.comparison import Inquiry
 
+FOUNDING_TIMEOUTS = 3
+"""For how many election timeouts a majority of a new cluster waits for the other voters."""
 FOUNDED = "the cluster exists already"
 LOST_DATA = "it is registered with another data directory"
 """The two codes in `PreVoteResponse.reason` for an empty node. Peers compare these bytes, so never reword them."""
@@ -88,10 +93,13 @@ class Foundings:
         raft = self._raft
         if isinstance(message, _FROM_LEADER):
             # These go only to registered nodes, but an old data directory may have been put back at this start.
-            return self._has_admitted_leader or raft.leader is not None or not raft.log.last_index
+            may_follow = self._has_admitted_leader or raft.leader is not None or not raft.log.last_index
+            return may_follow and source != self._other_leader.node
         if isinstance(message, Heartbeat):
-            is_admitted = message.promised_by == raft.settings.disk_id or self._admits_leader(source, message, now)
+            is_admitted = self._admits_leader(source, message, now)
             self._has_admitted_leader |= is_admitted
+            if is_admitted and source == self._other_leader.node:
+                self._other_leader = _OtherLeader()
             return is_admitted
         if isinstance(message, Inquiry):  # A comparison with another founding would outvote this node's data.
             return source == raft.leader and source != self.other_leader(now)
@@ -103,16 +111,19 @@ class Foundings:
         return True
 
     def _admits_leader(self, source: NodeId, message: Heartbeat, now: float) -> bool:
-        """Return whether to follow a leader that has not registered this data directory."""
+        """Return whether to follow a leader."""
         raft = self._raft
-        if not raft.log.last_index:
-            if message.promised_by:
-                self._learn_of_cluster(now, has_lost_data=True)
-            return True
-        if message.disk_ids is None:  # They follow once this node has been silent. A leader of 0.21 sends none.
-            return not message.promised_by
-        if self._is_related(message.disk_ids):
-            return True
+        if not self._began_otherwise(message.first_term):
+            if message.promised_by == raft.settings.disk_id:
+                return True
+            if not raft.log.last_index:
+                if message.promised_by:
+                    self._learn_of_cluster(now, has_lost_data=True)
+                return True
+            if message.disk_ids is None:  # They follow once this node has been silent. A leader of 0.21 sends none.
+                return not message.promised_by
+            if self._is_related(message.disk_ids):
+                return True
         if not (self._has_data or raft.hears_leader()):
             raft.forget_log(now)
             return True
@@ -127,6 +138,8 @@ class Foundings:
                 reason = LOST_DATA if raft.memberships.has_lost_data(source, message.disk_id) else FOUNDED
                 self._send(source, PreVoteResponse(0, False, reason, raft.settings.disk_id))
             return True
+        if self._began_otherwise(message.first_term):
+            return False
         if message.registered_as == raft.settings.disk_id:
             return True
         if not raft.log.last_index:
@@ -145,6 +158,11 @@ class Foundings:
         if has_lost_data and not self._generations.mark.has_lost_data:
             self._generations.store(replace(self._generations.mark, has_lost_data=True))
             self._reminders.log([split_brain.about_lost_data()], now)
+
+    def _began_otherwise(self, first_term: Term) -> bool:
+        """Return whether the sender's first entry is known to differ from the one that is committed here."""
+        own = self._raft.log.first_term
+        return own != 0 and first_term not in (0, own) and self._has_data
 
     def _is_related(self, disk_ids: tuple[str, ...]) -> bool:
         """Return whether the sender of these registered data directories is of this node's founding."""
