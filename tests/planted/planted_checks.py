@@ -208,6 +208,7 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "wipes": Check(_pytest("tests/simulation/test_simulation_wipes.py", "-k", "emptied_majorities"), _failed_test),
     "planned-stop": Check(_pytest("tests/replica/job/test_replica_planned_stop.py"), _failed_test),
     "finish-order": Check(_pytest("tests/hooks/test_hooks_finish.py"), _failed_test),
     "parts": Check(

@@ -30,6 +30,7 @@ Reading order
 13. `jobs` compares the health status that ``zraft status`` reports with what a user's job really does.
 14. `power_off` has a cluster with a power-off hook.
 15. `reloads` has a cluster whose nodes take other jobs in place.
+16. `wipes` has a cluster of which a majority loses its data.
 
 What is simulated
 =================

@@ -67,6 +67,11 @@ def disaster_plan(plan: Plan) -> Plan | None:
     """Return the plan of the second cluster; None if `plan` has no disasters."""
     if plan.machine or plan.nodes == 1 or not plan.faults.keys() & DISASTER_FAULTS.keys():
         return None
+    return side_plan(plan)
+
+
+def side_plan(plan: Plan) -> Plan:
+    """Return `plan` for a cluster that may come to have several sides."""
     faults = {
         kind: rate * FAULT_INTERVAL_FACTOR if kind in FAULTS and kind not in MESSAGE_FAULTS else rate
         for kind, rate in plan.faults.items()
@@ -84,18 +89,13 @@ def disaster_plan(plan: Plan) -> Plan | None:
     )
 
 
-class Disasters:
-    """A simulated cluster, and an operator who recovers it from disasters. All nodes are started."""
+class Operated:
+    """A simulated cluster without clients, whose hosts an operator halts and boots. None is started yet."""
 
     def __init__(self, plan: Plan) -> None:
         self.simulation = Simulation(plan)
         self.context = self.simulation.context
-        self.checker = self.context.checker = GenerationChecker(plan.digest_entries, self.context.empty_state)
-        self._random = self.context.random.of("disasters")
         self._timeout_ms = plan.election_upper_ms
-        self.boot(*self.context.ids)
-
-    # -- what an operator can do ---------------------------------------------------------------------------------------
 
     def halt(self, *ids: NodeId) -> None:
         """Cut the power of these hosts, until `boot`."""
@@ -108,6 +108,31 @@ class Disasters:
         for id in ids:
             self.simulation.nodes[id].stays_down = False
             self.simulation.nodes[id].start_now()
+
+    def _end_faults(self, nemesis: Nemesis) -> None:
+        nemesis.stop()
+        self.context.healed = True
+        for node in self.simulation.hosts:
+            node.recovery_fault = ""
+            node.disk.end_faults()
+
+    def _write(self, every_ms: float) -> None:
+        """Let each leader propose an entry, now and at this interval."""
+        for process in self.simulation.leaders():
+            process.call_soon(partial(_propose, process))
+        self.context.timeline.after(every_ms, partial(self._write, every_ms))
+
+
+class Disasters(Operated):
+    """A simulated cluster, and an operator who recovers it from disasters. All nodes are started."""
+
+    def __init__(self, plan: Plan) -> None:
+        super().__init__(plan)
+        self.checker = self.context.checker = GenerationChecker(plan.digest_entries, self.context.empty_state)
+        self._random = self.context.random.of("disasters")
+        self.boot(*self.context.ids)
+
+    # -- what an operator can do ---------------------------------------------------------------------------------------
 
     def recover(self, id: NodeId) -> None:
         """Do what ``zraft cluster recover`` does, on a stopped host that reaches no other.
@@ -181,24 +206,14 @@ class Disasters:
         nemesis = Nemesis(self.simulation)
         random = self._random
         nemesis.start()
-        self._write()
+        self._write(self._timeout_ms)
         kinds = [kind for kind in DISASTER_FAULTS if kind in self.context.plan.faults]
         for _ in range(random.choice((1, 1, 2))):
             if self.simulation.run_until(self._newest_members, SETTLE_TIMEOUTS * self._timeout_ms):
                 self._cause(random.choice(kinds), self._newest_members())
-        nemesis.stop()
-        self.context.healed = True
-        for node in self.simulation.hosts:
-            node.recovery_fault = ""
-            node.disk.end_faults()
+        self._end_faults(nemesis)
         self.boot(*self.context.ids)
         self._check_end()
-
-    def _write(self) -> None:
-        """Let each leader propose an entry, now and in every election timeout."""
-        for process in self.simulation.leaders():
-            process.call_soon(partial(_propose, process))
-        self.context.timeline.after(self._timeout_ms, self._write)
 
     def _side_of(self, node: SimulatedNode) -> Term | None:
         return None if node.durable is None else self.checker.side_of_disk.get(node.durable.disk_id)

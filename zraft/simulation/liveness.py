@@ -88,6 +88,7 @@ class Liveness:
         extra_timeouts = RELUCTANCE_TIMEOUTS if has_reluctant else int(self._has_unfit)
         self._timeout_ms = slowest * (1 + extra_timeouts)
         """The longest election timeout, in true time."""
+        self._settle_ms = SETTLE_TIMEOUTS * self._timeout_ms + plan.client_timeout_ms * 20
         self._stop_grace_ms = plan.stop_grace_ms / (1 - plan.clock_drift)
 
     def run(self) -> None:
@@ -265,8 +266,26 @@ class Liveness:
             requests.finish()
             self._expect(lambda: not requests.pending, "L1", lambda: f"{requests.pending} requests have not ended")
             self._expect(lambda: not any(each.machines.leases for each in self._members()), "I14", self._leases)
-        self._expect(self._are_equal, "L4", self._describe)
+        if not self._simulation.run_until(self._are_equal, self._settle_ms):
+            if not self._empty_former_members():
+                raise Violation("L4", f"{self._settle_ms:.0f} ms after the last fault: {self._describe()}")
+            self._expect(self._are_equal, "L4", self._describe)
         self._compare_states()
+
+    def _empty_former_members(self) -> bool:
+        """Delete the data of nodes that were removed, were added again with it, and stay out. Return if there are any.
+
+        So many of the voters in their logs have left since that they take the cluster for another founding.
+        """
+        memberships = [leader.raft.memberships.current for leader in self._simulation.leaders()]
+        added = {id for each in memberships for id in each.learners if id not in each.disk_ids}
+        found = [
+            each.node for each in self._simulation.running() if each.id in added and each.replica.status().stays_out
+        ]
+        for node in found:
+            node.joins = True
+            node.wipe()
+        return bool(found)
 
     def _round_ms(self) -> float:
         """Return the additional time for an election, which doubles with each term that has had no leader."""
@@ -276,9 +295,8 @@ class Liveness:
 
     def _expect(self, condition: Callable[[], object], id: str, describe: Callable[[], str]) -> None:
         """Wait for `condition`; raise a violation of the invariant `id` if it does not hold in time."""
-        within = SETTLE_TIMEOUTS * self._timeout_ms + self._context.plan.client_timeout_ms * 20
-        if not self._simulation.run_until(condition, within):
-            raise Violation(id, f"{within:.0f} ms after the last fault: {describe()}")
+        if not self._simulation.run_until(condition, self._settle_ms):
+            raise Violation(id, f"{self._settle_ms:.0f} ms after the last fault: {describe()}")
 
     def _start(self, ids: list[NodeId]) -> None:
         """Start nodes and end the faults of their disks and processes."""

@@ -497,6 +497,7 @@ class Process:
             disk_stall_ms=plan.disk_stall_ms,
             wall_ms_at_zero=self.clock.wall_offset_ms,
             endpoints=endpoints_at(self.address),
+            founding_wait_ms=plan.founding_wait_ms,
             is_joined_host=plan.has_joined_hosts,
         )
         initial_voters = voters if id in voters and not self.node.joins else ()

@@ -149,6 +149,10 @@ DISASTER_FAULTS: Final = {
     "recover_by_mistake": "a node is recovered while the majority goes on",
 }
 """These lose acknowledged writes, so they happen in a second cluster; see `disasters`. Their rates mean nothing."""
+FOUNDING_FAULTS: Final = {
+    "wipe_majority": "a majority loses its data directories, while the others are up, down or partitioned",
+}
+"""This too happens in a cluster of its own, and has no rate; see `wipes`."""
 JOB_FAULTS: Final = {
     "bad_deployment": "the user's job crashes, hangs, or lacks its address or its program, on one host or on all",
     "operator_commands": "pauses, restarts of the script, drains, removals and other time limits, during partitions",
@@ -157,7 +161,7 @@ JOB_FAULTS: Final = {
     "job_reload": "nodes take other jobs in place, with longer or shorter leases, or call such a change off",
 }
 """Each of these too happens in a cluster of its own, and has no rate; see `jobs`, `power_off` and `reloads`."""
-KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS | JOB_FAULTS
+KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS | FOUNDING_FAULTS | JOB_FAULTS
 """Every kind of fault, with its description."""
 POWER_FAULTS: Final = ("lose_all", "keep_prefix", "keep_sectors", "torn", "zeros", "names_kept", "keep_all")
 GRACE_MS = 50
@@ -246,6 +250,8 @@ class Plan(msgspec.Struct, frozen=True):
     """Replaces `grace_ms` at a planned stop of the job; 0 for none. Only further clusters have one."""
     follower_retries: bool = False
     """Whether the follower hook has ``on_failure: retry`` instead of the default."""
+    founding_wait_ms: int = 0
+    """See `raft.state.Settings.founding_wait_ms`. Only the cluster of `wipes` waits."""
 
     @property
     def follower_blocks(self) -> bool:

@@ -40,6 +40,7 @@ from zraft.simulation.power_off.cluster import PowerOffCluster
 from zraft.simulation.power_off.faults import HolderNemesis
 from zraft.simulation.reloads import ReloadCluster, ReloadNemesis
 from zraft.simulation.violation import INVARIANTS, Violation
+from zraft.simulation.wipes import Wipes
 
 SESSION_CLIENTS_EVERY = 2
 """One client runs the product's code, and one more for every this many of the simulator's own clients."""
@@ -133,6 +134,8 @@ def _run_cluster(simulation: Simulation) -> Report:
             _run_beside(simulation, _FurtherCluster(PowerOffCluster(plan), HolderNemesis))
         if "job_reload" in plan.faults and not plan.machine:
             _run_beside(simulation, ReloadTrial(plan))
+        if "wipe_majority" in plan.faults and not plan.machine:
+            _run_beside(simulation, Wipes(plan))
     except Violation as error:
         violation = str(error)
         broken = error.id
@@ -208,7 +211,7 @@ class ReloadTrial(_FurtherCluster):
         self._cluster.check_reloads()
 
 
-def _run_beside(simulation: Simulation, other: Disasters | JobTrial | CommandTrial | _FurtherCluster) -> None:
+def _run_beside(simulation: Simulation, other: Disasters | Wipes | JobTrial | CommandTrial | _FurtherCluster) -> None:
     """Run a further cluster, and add its counts to those of the first."""
     context = simulation.context
     try:
