@@ -17,7 +17,7 @@ from zraft.errors import InvalidRequest, StorageError, Unavailable
 from zraft.node.bootstrap import open_storage
 from zraft.raft.types import Endpoints, Entry, Membership, encode_membership
 from zraft.storage import data_directory, generation_file
-from zraft.wire.generations import ORIGINAL, Mark, MemberHost
+from zraft.wire.generations import ORIGINAL, Generation, Mark, MemberHost
 from zraft.wire.requests import Outcome, Reply, Status, lost_data_warning
 from zraft.wire.sides import main_side
 
@@ -76,6 +76,21 @@ def test_start_goes_on_with_a_quorum_or_without_any_commit(stopped, logs):
     for node, count in logs.items():
         stopped.begin(node, log(count))
     prepare(stopped)
+
+
+def test_stored_commit_index_shows_data_without_any_command(stopped):
+    stopped.begin("n3", log(3))
+    storage = open_storage(stopped.config, "n3")
+    storage.note_commit(log(3)[-1].id)
+    storage.flush_commit()
+    storage.close()
+    with pytest.raises(Unavailable, match="only that of n3 is left"):
+        prepare(stopped)
+
+
+def test_start_goes_on_if_one_of_two_foundings_has_a_quorum(stopped):
+    found_again(stopped)
+    lost_majority.refuse(stopped.config, ())
 
 
 def test_damage_is_left_to_the_node(stopped):
@@ -146,6 +161,13 @@ def test_member_that_was_down_while_the_others_were_replaced_is_of_their_foundin
         planned(stopped)
 
 
+def test_recovered_log_is_not_preferred_to_another_founding(stopped):
+    found_again(stopped, disk_ids={"n1": NEW_DISKS["n1"]})
+    (stopped.data("n1") / generation_file.NAME).write_bytes(Mark(Generation(5, 7), ()).encode())
+    with pytest.raises(InvalidRequest, match="so choose"):
+        planned(stopped)
+
+
 def statuses_of(nodes: Nodes) -> dict[str, Status]:
     return {id: nodes.status(nodes[id]) for id in nodes.ids}
 
@@ -203,6 +225,9 @@ def test_status_advises_the_recovery_only_if_a_start_would_not_help(second_is_em
     nodes.run(LONG_MS)
     nodes.boot(*emptied)
     nodes.run(LONG_MS)
-    verdict = judge(dict.fromkeys(VOTERS) | {id: nodes.status(nodes[id]) for id in (*emptied, "n3")})
+    statuses = dict.fromkeys(VOTERS) | {id: nodes.status(nodes[id]) for id in (*emptied, "n3")}
+    verdict = judge(statuses)
     assert verdict.level is Level.NO_LEADER and "member replace" not in verdict.advice
     assert ("on n3, zraft cluster recover" in verdict.advice) is second_is_emptied
+    statuses["n3"] = replace(statuses["n3"], commit_index=0)  # As after an interrupted first start.
+    assert "The data is left" not in judge(statuses).advice

@@ -121,7 +121,7 @@ class Survivor(msgspec.Struct):
 
     def is_apart_from(self, other: "Survivor") -> bool:
         """Return whether two logs are of different foundings, so that their terms and indexes cannot be compared."""
-        if not (self.disk_ids and other.disk_ids) or self.mark.generation != other.mark.generation:
+        if not (self.disk_ids and other.disk_ids):
             return False
         return not (self._would_follow(other) or other._would_follow(self))
 
@@ -414,7 +414,7 @@ def _how_to_choose(rivals: Iterable[Survivor], readable: list[Survivor]) -> str:
         names = " ".join(each.node for each in side)
         choices.append(f"--node {best.node} keeps the data of {names} (up to entry {best.last.index})")
     return (
-        "the logs here are of two clusters, since nodes without data have founded another one, so choose:"
+        "the logs here are of two clusters, as after nodes without data have founded another one, so choose:"
         f" {', and '.join(choices)}; see zraft help backup"
     )
 
