@@ -1,12 +1,14 @@
 """Data directories of stopped nodes, written by the real storage, with their configuration."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
 import pytest
 
 from zraft import config as configuration
+from zraft.cluster.recovery import Plan, Survivor, find, plan
 from zraft.config import Config
 from zraft.machines.kv.commands import Put
 from zraft.machines.kv.commands import encode as encode_kv
@@ -124,6 +126,28 @@ class StoppedNodes:
             new.write(piece)
         assert new.finish() == describe_snapshot(draft, pieces)
         return self.path / name
+
+
+@contextmanager
+def survivors(stopped: StoppedNodes) -> Iterator[list[Survivor]]:
+    found = find(stopped.config, lambda line: None)
+    try:
+        yield found
+    finally:
+        for each in found:
+            each.fs.close()
+
+
+def planned(stopped: StoppedNodes, node: str | None = None) -> Plan:
+    with survivors(stopped) as found:
+        return plan(stopped.config, found, node)
+
+
+def damage_log(stopped: StoppedNodes, node: str) -> None:
+    segment = min(stopped.data(node).glob("*.wal"))
+    data = bytearray(segment.read_bytes())
+    data[4_110] ^= 1
+    segment.write_bytes(data)
 
 
 @pytest.fixture

@@ -6,9 +6,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from tests.cluster.stopped_nodes import VOTERS, StoppedNodes, disk_id, log
-from tests.cluster.test_cluster_recovery import damage_log, planned
-from tests.replica.membership.test_replica_foundings import LONG_MS, Nodes, founded_again, used
+from tests.cluster.stopped_nodes import VOTERS, StoppedNodes, damage_log, disk_id, log, planned
+from tests.replica.membership.emptied_nodes import LONG_MS, Nodes, founded_again, used
 from zraft.admin.observe.findings import Level
 from zraft.admin.observe.verdict import judge
 from zraft.cli.common.status_text import warnings_of

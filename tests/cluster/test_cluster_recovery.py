@@ -5,17 +5,16 @@ import os
 import random
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
 import pytest
 
-from tests.cluster.stopped_nodes import MEMBERSHIP, SESSION, StoppedNodes, disk_id, log
+from tests.cluster.stopped_nodes import MEMBERSHIP, SESSION, StoppedNodes, damage_log, disk_id, log, planned, survivors
 from zraft.cli import recover as command
 from zraft.cli.snapshot import restore
 from zraft.cluster import recovery as recover
-from zraft.cluster.recovery import Survivor, find, newest_snapshot
+from zraft.cluster.recovery import find, newest_snapshot
 from zraft.errors import ConfigError, InvalidRequest, NotFound, StorageError
 from zraft.node.bootstrap import open_storage, read_mark
 from zraft.raft.membership import Change, enter_joint, target_membership
@@ -42,21 +41,6 @@ def least_leap() -> Iterator[None]:
         patch.setattr(random.SystemRandom, "randrange", lambda self, *limits: len(limits) - 1)
         patch.setattr("zraft.cluster.other_sides.TIMEOUT_S", 0.0)
         yield
-
-
-@contextmanager
-def survivors(stopped: StoppedNodes) -> Iterator[list[Survivor]]:
-    found = find(stopped.config, lambda line: None)
-    try:
-        yield found
-    finally:
-        for each in found:
-            each.fs.close()
-
-
-def planned(stopped: StoppedNodes, node: str | None = None) -> recover.Plan:
-    with survivors(stopped) as found:
-        return recover.plan(stopped.config, found, node)
 
 
 def carried_out(stopped: StoppedNodes, node: str | None = None) -> recover.Recovered:
@@ -108,13 +92,6 @@ def test_plan_refuses_while_quorum_exists(stopped: StoppedNodes) -> None:
         match="the complete logs of n1, n3 are here, a majority of the voters n1, n2, n3; start them with",
     ):
         planned(stopped)
-
-
-def damage_log(stopped: StoppedNodes, node: str) -> None:
-    segment = min(stopped.data(node).glob("*.wal"))
-    data = bytearray(segment.read_bytes())
-    data[4_110] ^= 1
-    segment.write_bytes(data)
 
 
 def test_damaged_and_foreign_logs_do_not_count_for_quorum(stopped: StoppedNodes) -> None:

@@ -280,7 +280,8 @@ def _strangers(nodes: VoterCount) -> Iterator[Finding]:
 
 
 def _are_strangers(one: Status, other: Status) -> bool:
-    ours, theirs = side_of(one), side_of(other)
+    ours = side_of(one)
+    theirs = side_of(other)
     is_other_founding = bool(ours.disk_ids and theirs.disk_ids) and not ours.is_related(theirs.disk_ids)
     return is_other_founding or one.generation != other.generation
 
