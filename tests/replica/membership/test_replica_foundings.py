@@ -5,6 +5,7 @@ import pytest
 from tests.replica.membership.emptied_nodes import LONG_MS, WAIT_MS, Nodes, founded_again, used
 from zraft.raft.messages import AppendEntries, Heartbeat, PreVote, RequestVote
 from zraft.raft.types import Cause, Entry, EntryId, EntryKind
+from zraft.replica.membership.foundings import Foundings
 from zraft.wire.requests import MembershipChange, Outcome
 
 
@@ -167,6 +168,35 @@ def test_shared_node_takes_nothing_from_a_leader_of_the_first_founding():
     nodes[shared].hear(survivor, AppendEntries(100, raft.log.last, 0, []))
     nodes.run(10)
     assert nodes.log_of(shared) == before
+
+
+def test_leader_names_its_first_term_once_it_has_committed(monkeypatch):
+    named = set()
+    admits = Foundings.admits
+
+    def note(self, source, message, now):
+        if isinstance(message, Heartbeat):
+            named.add((message.round == 1, message.first_term))
+        return admits(self, source, message, now)
+
+    monkeypatch.setattr(Foundings, "admits", note)
+    nodes = Nodes().start()
+    first_term = nodes.led().replica.raft.log.entry(1).term
+    nodes.run(1_000)
+    assert named == {(True, 0), (False, first_term)}
+
+
+def test_first_leader_that_has_committed_nothing_votes_for_its_rival():
+    nodes = Nodes().start()
+    first = nodes[nodes.until(lambda: nodes.leaders, "a leader")[0]]
+    rival, third = (id for id in nodes.ids if id != first.id)
+    disk_ids = [nodes[id].replica.raft.settings.disk_id for id in (rival, first.id)]
+    nodes.kill(rival, third)
+    nodes.network.clear()
+    nodes.run(WAIT_MS)
+    first.hear(rival, RequestVote(9, EntryId(8, 2), False, *disk_ids, first_term=8))
+    nodes.run(10)
+    assert first.replica.raft.voted_for == rival
 
 
 def test_leader_that_was_refused_is_followed_once_it_is_related():
