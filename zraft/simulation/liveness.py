@@ -88,7 +88,6 @@ class Liveness:
         extra_timeouts = RELUCTANCE_TIMEOUTS if has_reluctant else int(self._has_unfit)
         self._timeout_ms = slowest * (1 + extra_timeouts)
         """The longest election timeout, in true time."""
-        self._settle_ms = SETTLE_TIMEOUTS * self._timeout_ms + plan.client_timeout_ms * 20
         self._stop_grace_ms = plan.stop_grace_ms / (1 - plan.clock_drift)
 
     def run(self) -> None:
@@ -266,10 +265,7 @@ class Liveness:
             requests.finish()
             self._expect(lambda: not requests.pending, "L1", lambda: f"{requests.pending} requests have not ended")
             self._expect(lambda: not any(each.machines.leases for each in self._members()), "I14", self._leases)
-        if not self._simulation.run_until(self._are_equal, self._settle_ms):
-            if not self._empty_former_members():
-                raise Violation("L4", f"{self._settle_ms:.0f} ms after the last fault: {self._describe()}")
-            self._expect(self._are_equal, "L4", self._describe)
+        self._expect(self._are_equal, "L4", self._describe)
         self._compare_states()
 
     def _empty_former_members(self) -> bool:
@@ -295,8 +291,10 @@ class Liveness:
 
     def _expect(self, condition: Callable[[], object], id: str, describe: Callable[[], str]) -> None:
         """Wait for `condition`; raise a violation of the invariant `id` if it does not hold in time."""
-        if not self._simulation.run_until(condition, self._settle_ms):
-            raise Violation(id, f"{self._settle_ms:.0f} ms after the last fault: {describe()}")
+        within = SETTLE_TIMEOUTS * self._timeout_ms + self._context.plan.client_timeout_ms * 20
+        holds = partial(self._simulation.run_until, condition, within)
+        if not (holds() or (self._empty_former_members() and holds())):
+            raise Violation(id, f"{within:.0f} ms after the last fault: {describe()}")
 
     def _start(self, ids: list[NodeId]) -> None:
         """Start nodes and end the faults of their disks and processes."""
