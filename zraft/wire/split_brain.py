@@ -130,10 +130,11 @@ def about_lost_data() -> str:
 def about_other_founding(node: NodeId, leader: NodeId) -> str:
     """Return why a node that has data does not follow a leader, and how to keep either side."""
     return (
-        f"{node} stays out: nodes without data have founded another cluster, which {leader} leads.  To keep the data of"
-        f" {node}: zraft snapshot save FILE --node {leader}; stop all nodes; on {node}, zraft cluster recover --node"
-        f" {node}; join the others again without their data.  To keep that of {leader}: zraft snapshot save FILE --node"
-        f" {node} --stale; stop {node}; move its data directory aside; start {node}.  See zraft help backup"
+        f"{node} stays out: {leader} leads a cluster that does not know its data, as when nodes without data have"
+        f" founded another one.  To keep the data of {node}: zraft snapshot save FILE --node {leader}; stop all nodes;"
+        f" on {node}, zraft cluster recover --node {node}; join the others again without their data.  To keep that of"
+        f" {leader}: zraft snapshot save FILE --node {node} --stale; stop {node}; move its data directory aside;"
+        f" start {node}.  See zraft help backup"
     )
 
 
