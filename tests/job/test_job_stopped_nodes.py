@@ -140,4 +140,15 @@ def test_member_removal_asks_on_a_terminal_and_warns_otherwise(cluster):
     assert named(cluster.run("member", "remove", first, "--yes", "--json").stderr) == [first]
     (second,) = eventually("the lease has expired", lambda: {*copies(cluster)} - {first}, 60)
     (cluster.place / f"busy-{second}").touch()
-    assert named(cluster.run("member", "remove", second).stderr) == [second]
+    assert "nothing was removed" in cluster.run("member", "remove", second, code=2).stderr
+
+
+def test_removal_of_the_leader_goes_on_only_once_its_follower_hook_has_succeeded(cluster):
+    cluster.up("--wait", *PAIR, nodes=3)
+    holder = break_holder(cluster)
+    assert f"may still run on {holder}" in cluster.run("cluster", "remove", "leader", code=2).stderr
+    assert holder in cluster.status() and copies(cluster) == [holder]
+    (cluster.place / f"busy-{holder}").unlink()
+    (second,) = eventually("the retry succeeds", lambda: {*copies(cluster)} - {holder}, 60)
+    cluster.run("cluster", "remove", second)
+    assert second not in (*cluster.status(), *copies(cluster))

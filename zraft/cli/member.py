@@ -16,7 +16,7 @@ import zmq
 from zraft import config as configuration
 from zraft.admin.observe.roles import resolve_role, resolve_roles
 from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout, Timeout, Yes
-from zraft.cli.common.removal import MemberCleanups, confirm
+from zraft.cli.common.removal import MemberCleanups, confirm, stop_job_first
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, config_to_change, find_config, load_config
 from zraft.cli.common.terminal import Line, grid, text_or_dash
@@ -184,8 +184,8 @@ def remove(
     After zraft hooks pause, the job can keep running on an unreachable member. To remove that member, confirm that its
     host is off: type yes, or pass --yes.
 
-    The command also asks first if a member's follower hook failed or did not finish, because your service may still be
-    up there. With --yes or without a terminal, it prints a warning and continues.
+    A job that has a follower hook first moves to another member. If that hook fails, your service may still be up, so
+    the removal needs your confirmation too. --yes skips both steps.
 
     Exit code 2: one of the nodes is not a member; none is removed.
     """
@@ -197,6 +197,8 @@ def remove(
         cleanups = MemberCleanups(config, nodes)
         question = ". ".join(filter(None, (cleanups.warn_before(yes=yes), warning)))
         later_warning, await_job_end = confirm(config, members, nodes, question, yes=yes)
+        if not yes:
+            stop_job_first(config, members, nodes)
         show(client.members.remove(*nodes), as_json=as_json)
     await_job_end()
     cleanups.warn_after()
@@ -262,6 +264,8 @@ def replace(
         members = _check_members(client, [old], replaced_by=new)
         # With NEW, the removal of OLD happens later, when NEW has caught up.
         confirm(config, members, [old], yes=yes, is_later=new is not None)
+        if new is not None and not yes:
+            stop_job_first(config, members, [old])
         if must_start_new:
             endpoints = resize.start(config, new, patience_s(config)).endpoints
             print(f"zraft: note: once {new} is a voter, stop {old} with: zraft cluster remove {old}", file=sys.stderr)

@@ -11,8 +11,10 @@ In a status, `has_script` says whether the node has a leader hook, and `script` 
 from collections.abc import Collection
 
 from zraft.client.observe.ready_wait import Statuses, is_involved
+from zraft.job.state.job_state import job_state
 from zraft.job.state.runs import newest_summary
 from zraft.raft.types import NodeId
+from zraft.wire.fitness import Condition, why_not_fit
 from zraft.wire.requests import Status
 from zraft.wire.script_lease import LeaseView, RunState
 from zraft.wire.sides import leading, main_side
@@ -62,6 +64,20 @@ def awaited_holder_warning(statuses: Statuses, removed: Collection[NodeId]) -> s
         f"the service may still run on {holder.node}. After the removal, the job starts without proof of its stop."
         " Unless the service is down there, two instances of the job may run at once"
     )
+
+
+def successor(statuses: Statuses, voters: Collection[NodeId], removed: Collection[NodeId]) -> NodeId | None:
+    """Return the voter that should lead before these members are removed; None if none needs to.
+
+    If the leader is among them, and its job needs a follower hook, a failure of that hook must still block the job.
+    """
+    known = {name: each for name, each in statuses.items() if each is not None}
+    leader = leading(known)
+    own = leader.condition if leader is not None and leader.node in removed else None
+    if own is None or not (own.is_holder and own.needs_clean_stop) or job_state(statuses).is_paused:
+        return None
+    others = {name: each.condition for name, each in known.items() if name in voters and name not in removed}
+    return min(others, key=lambda name: bool(why_not_fit(others[name] or Condition())), default=None)
 
 
 def has_ended_script(status: Status | None) -> bool:

@@ -14,15 +14,25 @@ import time
 from collections.abc import Callable, Collection
 from functools import partial
 
-from zraft.admin.job.removal import awaited_holder_warning, has_ended_script, overlap_warning, unbounded_lease
+from zraft.admin.job.polling import poll
+from zraft.admin.job.removal import (
+    awaited_holder_warning,
+    has_ended_script,
+    overlap_warning,
+    successor,
+    unbounded_lease,
+)
 from zraft.admin.job.short_grace import removal_note
+from zraft.admin.observe.leader import transfer
 from zraft.cli.common.options import confirm_host_is_off, confirm_removal
 from zraft.cli.common.streams import print_note
-from zraft.client.observe.ready_wait import POLL_S, is_involved
+from zraft.client.observe.ready_wait import POLL_S, Statuses, is_involved
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster import pending_cleanups
 from zraft.cluster.pending_cleanups import PendingCleanup, Progress
 from zraft.config import Config
+from zraft.errors import ZraftError
+from zraft.job.state.job_state import job_state
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire.requests import Members, Status
@@ -70,6 +80,27 @@ def confirm(
         return "", lambda: None  # That host is off, so there is nothing to wait for.
     later_warning = confirm_removal(caller_warning, yes=yes) if caller_warning else ""
     return later_warning, partial(_await_end, config, holder)
+
+
+def stop_job_first(config: Config, members: Members, nodes: Collection[NodeId]) -> None:
+    """Move the job away from `nodes` while they are members; ask the user if its follower hook does not succeed."""
+    config, before = ask_all(config)
+    target = successor(before, [each.node for each in members.members if each.role == "voter"], nodes)
+    if target is None:
+        return
+    try:
+        transfer(config, target, None, print_note)
+    except ZraftError as error:
+        raise ZraftError(f"nothing was removed, since the job must move first, or add --yes: {error}") from error
+    longest_ms = max((each.host_loss.pause_ms for each in before.values() if each and each.host_loss), default=0)
+    until = monotonic() + longest_ms / 1_000
+
+    def outcome(_: Config, statuses: Statuses) -> str | None:
+        warning = awaited_holder_warning(statuses, nodes)
+        return warning if not warning or job_state(statuses).is_blocked or monotonic() >= until else None
+
+    if warning := poll(config, outcome):
+        confirm_host_is_off(warning, yes=False)
 
 
 def _await_end(config: Config, holder: Status | None) -> None:

@@ -1,0 +1,43 @@
+"""Which node gets the job before its node is removed. No processes."""
+
+import pytest
+
+from tests.replica.virtual_power_off import Hosts
+from zraft.admin.job.removal import successor
+from zraft.hooks.deciding.restart_policy import OnFailure
+from zraft.hooks.programs import Program
+from zraft.wire.requests import HooksPause
+
+NODES = ("n1", "n2", "n3")
+
+
+def cluster(on_failure=OnFailure.BLOCK):
+    pair = {"leader": Program(("/start",)), "follower": Program(("/stop",), 5_000, on_failure=on_failure)}
+    return Hosts(3, without_hook=NODES, pair=pair)
+
+
+def chosen(hosts, *removed, voters=NODES):
+    hosts.run(500)
+    return successor({id: hosts.status(hosts[id]) for id in NODES}, voters, removed)
+
+
+@pytest.mark.parametrize(("removed", "expected"), [(["n1"], "n2"), (["n1", "n2"], "n3"), (["n2"], None), (NODES, None)])
+def test_job_moves_to_a_voter_that_stays(removed, expected):
+    assert chosen(cluster(), *removed) == expected
+
+
+def test_learner_or_unfit_voter_is_passed_over():
+    hosts = cluster()
+    assert chosen(hosts, "n1", voters=("n1", "n3")) == "n3"
+    hosts["n2"].set_check(failure="exit code 1")
+    assert chosen(hosts, "n1") == "n3"
+
+
+def test_job_stays_if_its_hook_does_not_block():
+    assert chosen(cluster(OnFailure.RETRY), "n1") is None
+
+
+def test_paused_job_stays():
+    hosts = cluster()
+    hosts.ask(hosts["n1"], HooksPause(1, True))
+    assert chosen(hosts, "n1") is None
