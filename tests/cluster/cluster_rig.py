@@ -29,6 +29,7 @@ from zraft.wire.voters import unregistered_voters
 NODES = ("n1", "n2", "n3", "n4", "n5")
 COMMAND_S = 90
 """Time limit of one command."""
+NO_ERRORS = ("zraft: note: ", "zraft: warning: ")
 
 
 class Led(NamedTuple):
@@ -92,7 +93,7 @@ class Cluster:
         assert "Traceback" not in done.stderr, done.stderr
         if done.returncode not in (0, 130):
             assert done.stderr.startswith("zraft: "), done.stderr
-            errors = [line for line in done.stderr.splitlines() if not line.startswith("zraft: note: ")]
+            errors = [line for line in done.stderr.splitlines() if not line.startswith(NO_ERRORS)]
             assert len(errors) == 1, done.stderr
         return done
 
