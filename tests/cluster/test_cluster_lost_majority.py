@@ -92,6 +92,13 @@ def test_start_goes_on_if_one_of_two_foundings_has_a_quorum(stopped):
     lost_majority.refuse(stopped.config, ())
 
 
+def test_survivor_alone_may_start(stopped):
+    stopped.begin("n3", log(9))
+    lost_majority.refuse(stopped.config, ["n3"])
+    with pytest.raises(Unavailable):
+        lost_majority.refuse(stopped.config, ["n3", "n1"])
+
+
 def test_damage_is_left_to_the_node(stopped):
     stopped.begin("n2", log(9))
     stopped.begin("n3", log(9))

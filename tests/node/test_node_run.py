@@ -298,7 +298,7 @@ def test_node_stops_when_its_data_directory_is_removed(rig: Make) -> None:
     shutil.rmtree(one.place / "data" / "n1")
     assert one.nodes["n1"].ended() == 5
     said = one.nodes["n1"].said()  # The guard may still have been starting, and then has its own say before.
-    assert f"{one.place}/data/n1/lock was removed while in use" in said[-1]
+    assert f"{one.place}/data/n1 was removed while in use" in said[-1]
 
 
 @pytest.mark.parametrize(("kind", "end"), [("ipc", "client"), ("tcp", "peer")])

@@ -74,7 +74,11 @@ def test_survivor_of_a_second_founding_keeps_its_data_until_a_side_is_chosen(her
     here.zraft("cluster", "stop", "n1", "n2", "n3")
     shutil.rmtree(data / "n1")
     shutil.rmtree(data / "n2")
+    assert "zraft cluster down && zraft cluster recover" in here.zraft("cluster", "start", "n1", "n2", code=3)
+    assert "only that of n3 is left" in here.zraft("cluster", "restart", code=3)
+    (data / "n3").rename(data / "elsewhere")  # As if it were on another host.
     here.zraft("cluster", "start", "n1", "n2")
+    (data / "elsewhere").rename(data / "n3")
     here.zraft("kv", "put", "side", "new", "--timeout", "30")
     here.zraft("cluster", "start", "n3")
     said = status_with(here, "n3 stays out")

@@ -6,7 +6,6 @@ cluster continues as a single node.
 
 import json
 import os
-import shlex
 import sys
 import time
 from collections.abc import Iterator
@@ -18,10 +17,9 @@ import typer
 from zraft.cluster import recovery
 from zraft.cluster.other_sides import refuse_if_served
 from zraft.cluster.recovery import Plan, Recovered, Survivor
-from zraft.cluster.run_directory import lock_files
+from zraft.cluster.run_directory import lock_files, naming_options
 from zraft.config import Config
 from zraft.config.endpoints import is_private
-from zraft.config.places import run_directory
 from zraft.errors import ConfigError
 from zraft.named_files import standard_input
 from zraft.raft.types import NodeId
@@ -136,12 +134,7 @@ def _start_command(config: Config) -> str:
 
     A plain ``cluster up`` might create a new cluster.
     """
-    # The first lock file is that of any configuration. A second one is listed for a run directory.
-    _, *run_directory_locks = lock_files(config)
-    if any(map(Path.exists, run_directory_locks)):
-        is_default = run_directory_locks[0].parent == run_directory().resolve()
-        return "zraft cluster up" + ("" if is_default else f" --dir {shlex.quote(str(run_directory_locks[0].parent))}")
-    return f"zraft {'cluster up' if _was_supervised(config) else 'node run'} --config {shlex.quote(config.path)}"
+    return f"zraft {'cluster up' if _was_supervised(config) else 'node run'}{naming_options(config)}"
 
 
 def _was_supervised(config: Config) -> bool:
@@ -156,7 +149,7 @@ def _print_recovered(config: Config, plan: Plan, done: Recovered) -> None:
     if done.old_file is not None:
         print(f"the old list of nodes is in {done.old_file}")
     start_command = _start_command(config)
-    how_to_add = "zraft cluster add 2"
+    how_to_add = f"zraft cluster add 2{naming_options(config)}"
     if config.spans_hosts:
         how_to_add = "zraft token create, and zraft join in new directories"
     elif not _was_supervised(config) or not all(is_private(node.peer) for node in config.nodes):

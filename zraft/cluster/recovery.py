@@ -471,8 +471,8 @@ def losses(plan: Plan) -> list[str]:
     others = [node for node in (*plan.missing, *(other.node for other in plan.others)) if node != chosen.node]
     if others:
         lines.append(
-            f"{', '.join(dict.fromkeys(others))} must join again without data. A node that returns with its old data"
-            f" stays out if it reaches {chosen.node} in time; stop any that still runs"
+            f"{', '.join(dict.fromkeys(others))} must join again without data. Stop any that still runs, and do not"
+            f" start it with the data that it has: it could serve beside {chosen.node}"
         )
     if plan.missing:  # The log here may lack the pause, so the warning does not depend on it.
         lines.append(

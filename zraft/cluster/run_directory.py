@@ -9,6 +9,7 @@ Only its owner can access it (mode 0700), and git ignores it.
 import json
 import os
 import secrets
+import shlex
 import shutil
 import stat
 from collections.abc import Collection, Iterator
@@ -29,7 +30,7 @@ from zraft.config.job.hook_list import as_written
 from zraft.config.job.job_record import JOB_RECORD
 from zraft.config.machine_list import Choice
 from zraft.config.node_list import NUMBERED, read_node_names
-from zraft.config.places import LOCK
+from zraft.config.places import LOCK, run_directory
 from zraft.config.project_paths import FileBase
 from zraft.config.project_record import RECORD
 from zraft.errors import ConfigError
@@ -257,6 +258,16 @@ def lock_files(settings: Config) -> list[Path]:
     """Return the possible lock files of a configuration. Its supervisor holds one of them until it exits."""
     path = Path(settings.path)
     return [Path(settings.storage.directory) / LOCK, *([path.with_name(LOCK)] if path.name == FILE else [])]
+
+
+def naming_options(settings: Config) -> str:
+    """Return the options by which a suggested command finds this cluster, with a leading blank."""
+    # The first lock file is that of any configuration. A second one is listed for a run directory.
+    _, *run_directory_locks = lock_files(settings)
+    if not any(map(Path.exists, run_directory_locks)):
+        return f" --config {shlex.quote(settings.path)}"
+    place = run_directory_locks[0].parent
+    return "" if place == run_directory().resolve() else f" --dir {shlex.quote(str(place))}"
 
 
 def record_control(lock: Lock, settings: Config) -> None:

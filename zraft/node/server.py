@@ -103,17 +103,19 @@ def run(
     except BaseException as error:
         _failed(node, error)
         if watch.look():  # Then the error came from the missing files.
-            raise _lock_lost(watch) from error
+            raise _lock_lost(watch, config.data_directory(node_id)) from error
         raise
     finally:
         watch.close()
         _close(node)
     if watch.lost:
-        raise _lock_lost(watch)
+        raise _lock_lost(watch, config.data_directory(node_id))
     return code
 
 
-def _lock_lost(watch: LockWatch) -> StorageError:
+def _lock_lost(watch: LockWatch, directory: Path) -> StorageError:
+    if not directory.exists():
+        return StorageError(f"its data directory {directory} was removed while in use; see zraft help backup")
     return StorageError(f"{watch.lost}; find out by what, and start the node again")
 
 

@@ -122,8 +122,8 @@ def about_others_out(nodes: Iterable[NodeId]) -> list[str]:
 def about_lost_data() -> str:
     """Return the warning of an empty node in a cluster that is not new."""
     return (
-        "it has no data, and the cluster is not new, so it helps to elect no leader. If too few nodes have data, keep"
-        " that of one with zraft cluster recover. To begin empty instead, delete the data directories of all nodes"
+        "no data, and so no vote, since the cluster is not new. If too few nodes have data, keep that of one with zraft"
+        " cluster recover. To begin empty instead, delete all data directories, and each join: true"
     )
 
 
