@@ -227,7 +227,7 @@ def test_outdated_snapshot_is_ignored_after_restart(cluster: VirtualCluster) -> 
     raft = away.replica.raft
     assert raft.snapshots.kept[0].last == raft.log.base
     grow(cluster, 1)
-    cluster.settled()
+    cluster.until(lambda: not old.keys() & files(away), "the old files are removed")
     assert files(away) == [file_name(each.last) for each in raft.snapshots.kept]
 
 

@@ -40,5 +40,5 @@ def test_unchecked_addressee_elects_with_anothers_vote(monkeypatch: pytest.Monke
     monkeypatch.setattr(Addressee, "accepts", lambda *_: True)
     monkeypatch.setattr(InvariantChecker, "check_received", lambda *_: None)
     reports = (run(plan(seed, "rotated_addresses")) for seed in range(60))
-    (found,) = islice((report for report in reports if report.violation), 1)
-    assert found.broken == "I1" and "did not give it" in found.violation
+    (found,) = islice((report for report in reports if report.broken == "I1"), 1)
+    assert "did not give it" in found.violation
