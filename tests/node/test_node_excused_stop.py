@@ -4,6 +4,7 @@ import pytest
 
 from tests.hooks.scheduler_rig import following, guard_report
 from zraft import config
+from zraft.hooks.cleanup_settings import new_debt
 from zraft.hooks.deciding.previous_runs import PreviousRuns
 from zraft.node import hooks as module
 
@@ -15,7 +16,7 @@ def start(monkeypatch, place, hooks, *, interrupted=False, rebooted_term=0):
     monkeypatch.setattr(module, "rebooted_term", lambda *_, **__: rebooted_term)
     settings = config.load(place / "cluster.yaml", text=f"{NODES}hooks: {{leader: /a, {hooks}}}", env={})
     past = PreviousRuns(
-        interrupted, [], None, None, debts=(module.new_debt(module.hook_settings(settings, "n1", {})),), term=TERM
+        interrupted, [], None, None, debts=(new_debt(module.hook_settings(settings, "n1", {})),), term=TERM
     )
     return module.new_scheduler(settings, "n1", {}, past)
 
