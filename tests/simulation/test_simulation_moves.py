@@ -100,6 +100,7 @@ def test_older_copy_takes_the_place_and_the_old_one_is_refused(is_joined: bool, 
     second = start_clone(cluster, cluster.nodes[moved], older)
     await_move(cluster, second)
     start(cluster.nodes[moved])
+    assert cluster.run_until(lambda: "still answers" in warnings(cluster.nodes[moved]), 15_000)
     stop(*(cluster.nodes[id] for id in [leader, *others][: (count - 1) // 2]))
     cluster.run_for(10_000)
     assert commits(cluster), "the moved member is needed for that"
@@ -265,16 +266,15 @@ def test_follower_rolled_back_to_before_its_leader_moved_finds_that_leader(is_jo
     assert leader_of(cluster) is second.process
 
 
-def test_transfer_before_the_first_heartbeat_answer_may_be_repeated() -> None:
+def test_transfer_right_after_a_move_succeeds() -> None:
     cluster, leader, (moved, _) = established(3)
     second, first, outcomes = clone(cluster, moved), cluster.nodes[leader].process, []
     stop(cluster.nodes[moved])
     await_move(cluster, second)
     cluster.context.add_client(b"c", lambda got: outcomes.append(first.codec.decode(got, REPLY_KINDS).message.outcome))
-    for id in (1, 2):
-        cluster.context.request(b"c", leader, first.codec.encode(TransferRequest(id, moved)))
-        cluster.run_for(200)
-    assert outcomes == [Outcome.REFUSED, Outcome.DONE]
+    cluster.context.request(b"c", leader, first.codec.encode(TransferRequest(1, moved)))
+    cluster.run_for(200)
+    assert outcomes == [Outcome.DONE]
 
 
 def test_rolled_back_follower_keeps_its_promise_across_a_restart() -> None:
