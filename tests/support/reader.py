@@ -41,6 +41,8 @@ VARYING = {
 """What differs from run to run. In the rows of a table, so do numbers, lists of nodes, and which node leads."""
 DATE_HEADING = re.compile(r"\d{4}-\d\d-\d\d \(UTC\)")
 """On a terminal, a table has the date above its rows. In the reader's file, each time has it."""
+_FINISHING = re.compile(r"^zraft: note: the job is finishing .*\n?", re.MULTILINE)
+"""The progress of a stop, which a command prints only if it happens to see that stop."""
 ONLY_LOOKS = re.compile(
     r"((sleep \d && )?cat|ls|curl|etcdctl"
     r"|zraft (status|cluster logs|leaders|elections|locks|hooks history|job (status|logs|history)))\b"
@@ -115,6 +117,8 @@ class Reader:
             nonlocal said
             code, printed = self._run(command)
             said = f"$ {command}\n{printed}\nexit code {code}"
+            if not any(_FINISHING.match(line) for line in shown):
+                printed = _FINISHING.sub("", printed)
             return code == wanted and (not shown or fits(shown, printed))
 
         if ONLY_LOOKS.match(command):
