@@ -76,10 +76,11 @@ class Log:
         So a missing entry never equals a term. Compacted entries are missing too, except the last one, `base`. In a log
         that begins at 1, `base` is index 0 with term 0.
         """
-        if index == self.base.index:
-            return self.base.term
-        if self.first_index <= index <= self.last_index:
-            return self._entries[index - self.first_index].term
+        base = self.base
+        if index == base.index:
+            return base.term
+        if base.index < index <= self.last_index:
+            return self._entries[index - base.index - 1].term
         return None
 
     def holds(self, id: EntryId) -> bool:

@@ -179,7 +179,7 @@ class Replica:
     ) -> None:
         """Handle a message from a peer or from its guard. `address` is where the peer says that it is."""
         self._quiet.received(message, is_watched=self.pending.watches.is_waiting)
-        if self.lease_holder.last_holder.follows(source):
+        if is_followed := self.lease_holder.last_holder.follows(source):
             self.placement.heard_from(source, _term_reached(message))
             self._need_parts_if_stale()
         if isinstance(message, Notice):
@@ -193,12 +193,17 @@ class Replica:
             self._quiet.need_parts()
             self.generations.called(source, generation, message, address=address, now=self._turn.now)
         elif not self.generations.mark.stays_out_for:
-            self._receive_own(source, message, address)
+            self._receive_own(source, message, address, is_followed=is_followed)
 
     def _receive_own(
-        self, source: NodeId, message: Message | Inquiry | Report | AddressClaim | AddressAnswer, address: str
+        self,
+        source: NodeId,
+        message: Message | Inquiry | Report | AddressClaim | AddressAnswer,
+        address: str,
+        *,
+        is_followed: bool,
     ) -> None:
-        """Handle a message of this node's generation."""
+        """Handle a message of this node's generation. For `is_followed`, see `LastHolder.follows`."""
         if not self._parts.foundings.admits(source, message, self._turn.now):
             return
         if isinstance(message, (Inquiry, Report)):
@@ -212,7 +217,7 @@ class Replica:
             return
         if isinstance(message, (PreVote, RequestVote)) and message.notice:
             self.lease_holder.notices.handle_attached(source, message.notice)
-        if isinstance(message, (Heartbeat, HeartbeatResponse)) and self.lease_holder.last_holder.follows(source):
+        if is_followed and isinstance(message, (Heartbeat, HeartbeatResponse)):
             self._heard_condition(source, message)
         if isinstance(message, Heartbeat):
             self._note_heartbeat("received", source, message.round)
