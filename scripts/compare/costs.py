@@ -3,6 +3,7 @@
 
     scripts/compare/costs.py --against 235df60            # all kinds
     scripts/compare/costs.py --against 235df60 put idle
+    scripts/compare/costs.py --against 235df60 http grpc  # also: json, and each with -new
     scripts/compare/costs.py --growth                     # beside ten times as many keys, watches, leases or waiters
     scripts/compare/costs.py --encrypted                  # a put over CURVE, against plain tcp
 
@@ -12,6 +13,8 @@ would leave out the rare snapshots. It needs Linux.
 
 import argparse
 import asyncio
+import functools
+import http.client
 import itertools
 import json
 import os
@@ -21,9 +24,9 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -39,7 +42,7 @@ IN_FLIGHT = 256
 FIRST_PORT = 31_100
 WAIT_S = 4.0
 """How long a round looks at work that only waits."""
-Figures = Iterator[float]
+Figures = Generator[float, None, None]
 """Prepares the work, and then yields the figure of one round after the other."""
 
 
@@ -263,6 +266,76 @@ def grants(cluster: Cluster, size: int) -> Figures:
         yield each_us(cluster.all_s, 200, lambda: [client.lease(60).revoke() for _ in range(200)])
 
 
+def _over_http(port: int, *, is_json: bool) -> tuple[Callable[[], None], ...]:
+    """Return functions that put, get, and close the connection."""
+    connection = http.client.HTTPConnection("127.0.0.1", port)
+
+    def ask(method: str, path: str, body: bytes | None = None) -> None:
+        connection.request(method, path, body)
+        answer = connection.getresponse()
+        text = answer.read()
+        assert answer.status < http.HTTPStatus.MULTIPLE_CHOICES, text
+
+    if is_json:  # In base64, the key is "key". The value is valid base64 as it is.
+        put_body = b'{"key": "a2V5", "value": "%b"}' % VALUE
+        get_body = b'{"key": "a2V5"}'
+        return (
+            lambda: ask("POST", "/v3/kv/put", put_body),
+            lambda: ask("POST", "/v3/kv/range", get_body),
+            connection.close,
+        )
+    return lambda: ask("PUT", "/kv/key", VALUE), lambda: ask("GET", "/kv/key"), connection.close
+
+
+def _over_grpc(port: int) -> tuple[Callable[[], None], ...]:
+    """Return the same for gRPC."""
+    import grpc  # noqa: PLC0415 - other kinds do without the extras
+
+    from zraft.gateway.etcd import messages_pb2 as pb  # noqa: PLC0415
+
+    @functools.cache
+    def channel() -> grpc.Channel:
+        options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+        return grpc.insecure_channel(f"127.0.0.1:{port}", options)
+
+    def call(method: str, request: bytes) -> None:
+        channel().unary_unary(f"/etcdserverpb.KV/{method}")(request)
+
+    def close() -> None:
+        channel().close()
+        channel.cache_clear()
+
+    put_request = pb.PutRequest(key=b"key", value=VALUE).SerializeToString()
+    get_request = pb.RangeRequest(key=b"key").SerializeToString()
+    return lambda: call("Put", put_request), lambda: call("Range", get_request), close
+
+
+def through_gateway(name: str) -> Callable[[Cluster, int], Figures]:
+    """Return the kind of work with this name, such as ``grpc`` or ``http-new``."""
+    protocol, _, is_new = name.partition("-")
+
+    def figures(cluster: Cluster, size: int) -> Figures:
+        command = [sys.executable, "-m", "zraft", "gateway", "--listen", "127.0.0.1:0"]
+        with subprocess.Popen(command, cwd=cluster.place, stdout=subprocess.PIPE, start_new_session=True) as gateway:  # noqa: S603
+            try:
+                port = int(gateway.stdout.readline().rpartition(b":")[2])
+                *calls, close = _over_grpc(port) if protocol == "grpc" else _over_http(port, is_json=protocol == "json")
+
+                def work() -> None:
+                    for call in calls * (size // 2):
+                        call()
+                        if is_new:
+                            close()
+
+                while True:
+                    yield each_us(lambda: processor_s([gateway.pid]), size, work)
+            finally:
+                gateway.terminate()
+
+    figures.__doc__ = f"Gateway's µs for a put or get, over {'a new connection each' if is_new else 'one connection'}."
+    return figures
+
+
 class Kind(NamedTuple):
     """A kind of work, with its usual size."""
 
@@ -273,6 +346,7 @@ class Kind(NamedTuple):
     """How often the sides take turns within a round. The speed of a host drifts within seconds."""
 
 
+THROUGH_GATEWAY = ("http", "json", "grpc", "http-new", "json-new", "grpc-new")
 KINDS = {
     "watchers": Kind(watchers, 200),
     "leases": Kind(leases, 3_000),
@@ -286,8 +360,9 @@ KINDS = {
     "watches": Kind(watches, 5_000),
     "grants": Kind(grants, 3_000),
     "turns": Kind(turns, 400),
+    **{name: Kind(through_gateway(name), 200, parts=20) for name in THROUGH_GATEWAY},
 }
-COMPARED = ("watchers", "leases", "old", "waiters", "put", "single", "idle", "start")
+COMPARED = ("watchers", "leases", "old", "waiters", "put", "single", "idle", "start", *THROUGH_GATEWAY)
 GROWING = ("keys", "old", "watchers", "watches", "grants", "turns")
 
 
@@ -300,8 +375,9 @@ def serve(name: str, size: int, transport: str) -> None:
     with tempfile.TemporaryDirectory(prefix="zc-") as place:
         cluster = Cluster(place, kind.nodes, transport)
         try:
-            for _, figure in zip(sys.stdin, kind.figures(cluster, size), strict=False):
-                print(figure, flush=True)
+            with closing(kind.figures(cluster, size)) as figures:
+                for _, figure in zip(sys.stdin, figures, strict=False):
+                    print(figure, flush=True)
         finally:
             cluster.run("cluster", "down")
 
