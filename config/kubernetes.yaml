@@ -136,7 +136,8 @@ spec:
         resources:
           requests: {storage: 8Gi}
 ---
-# The page, the metrics and etcd's API. It asks for no password, so each pod can do what its key allows.
+# The page, the metrics and etcd's API. Other pods get only the probes, /version and /metrics.
+# kubectl port-forward reaches all of it, since that connects as root from within the pod.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -162,7 +163,7 @@ spec:
         - name: gateway
           image: zraft
           imagePullPolicy: IfNotPresent
-          command: [zraft, gateway, --config, /etc/zraft/gateway/key.yaml, --wait, --listen, "0.0.0.0:2379", --insecure]
+          command: [zraft, gateway, --config, /etc/zraft/gateway/key.yaml, --wait, --listen, "0.0.0.0:2379"]
           args: [--advertise, "http://zraft-gateway.$(NAMESPACE).svc:2379"]
           env:
             - name: NAMESPACE

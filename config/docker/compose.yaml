@@ -74,7 +74,8 @@ services:
 
   gateway:
     <<: *image
-    # It asks for no password, so the other containers and all users of this host can do what its key allows.
+    # A connection through the published port has no account, so this needs --insecure. All accounts of this host, and all
+    # containers on this network, can do what its key allows, and see the job's output. The port is closed to other hosts.
     # Each role has its own file: also without a leader, the gateway never has more than GATEWAY_ROLE.
     command:
       [zraft, gateway, --config, "/etc/zraft/gateway/${GATEWAY_ROLE:-key}.yaml", --wait, --listen, "0.0.0.0:2379", --insecure]

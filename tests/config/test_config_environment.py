@@ -53,6 +53,7 @@ SAMPLES = {
     "log.json": ("true", True),
     "events.heartbeats": ("true", True),
     "monitor.refresh_ms": ("100", 100),
+    "gateway.accounts": ("postgres, 33", ("postgres", "33")),
     "modules.path": ("/srv/a:/srv/b", ("/srv/a", "/srv/b")),
     "supervisor.control": ("tcp://127.0.0.1:9999", "tcp://127.0.0.1:9999"),
     "supervisor.hung_after_ms": ("5000", 5_000),

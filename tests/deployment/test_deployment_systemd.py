@@ -96,9 +96,15 @@ def test_unit_of_a_gateway_listens_at_the_port_of_http_and_reloads_its_files(tmp
     unit = settings_of(file.read_text())
     wanted = f"gateway --node n1 --listen :2379 --cert {tmp_path}/crt --key {tmp_path}/key --users {tmp_path}/users"
     assert wanted in " ".join(shlex.split(unit["ExecStart"])) and "-HUP" in unit["ExecReload"]
-    assert "will refuse to listen" in run("service", "unit", "--gateway", cwd=tmp_path).stderr
+    assert "only the probes and metrics" in run("service", "unit", "--gateway", cwd=tmp_path).stderr
+    assert "will refuse to listen" in run("service", "unit", "--gateway", "--users", "users", cwd=tmp_path).stderr
+    assert " --http-account root --http-account any " in printed(
+        tmp_path, "--gateway", "--http-account", "root", "--http-account", "any"
+    )
     for words, why in [
         (("--users", "users"), "add --gateway"),
+        (("--http-account", "root"), "--http-account is an option of a gateway"),
+        (("--gateway", "--http-account", "no-such"), "no account 'no-such'"),
         (("--gateway", "--users", "x"), "no such regular file"),
     ]:
         done = run("service", "unit", *words, cwd=tmp_path)

@@ -159,8 +159,9 @@ def test_gateway_listens_for_others_only_if_protected() -> None:
         certificate, key, client_ca, known = files
         settings = Settings(host, certificate=certificate, key=key, client_ca=client_ca, users=known, insecure=insecure)
         is_whole = certificate == key and (certificate or not client_ca)
-        if is_whole and (local[host] or insecure or (certificate and (client_ca or known))):
+        if is_whole and (local[host] or insecure or certificate or not known):
             check_protection(settings)
+            assert settings.checks_accounts == (not (insecure or client_ca or known))
         else:
             with pytest.raises(ConfigError):
                 check_protection(settings)

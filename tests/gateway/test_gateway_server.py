@@ -29,7 +29,8 @@ def test_unknown_path_is_not_found(gateway: Gateway) -> None:
     [
         (("--listen", "here"), "--listen: must be HOST:PORT"),
         (("--listen", "127.0.0.1:99999"), "--listen: must be HOST:PORT"),
-        (("--listen", "0.0.0.0:0"), "other hosts could read and change everything"),
+        (("--listen", "0.0.0.0:0", "--users", "users"), "passwords of --users in plain text"),
+        (("--http-account", "no-such"), "this host has no account 'no-such'"),
         (("--listen", "[::1"), "--listen: must be HOST:PORT"),
         (("--node", "n9"), "there is no node 'n9' in it; its nodes are n1, n2, n3"),
     ],

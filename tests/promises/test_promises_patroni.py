@@ -41,6 +41,8 @@ def test_address_follows_the_primary_through_a_failover(bridge):
     record = AddressRecord(bridge, "10.0.0.100")
     Reader(a, b, c).follow(*blocks("patroni", "sh"))
     await_verdict(c, "FAILING")
+    as_nobody = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
+    assert "does not trust the account nobody" in a.run(*as_nobody, "curl", "-qs", "127.0.0.1:2379/kv/x")
     try:
         start_patroni(a)
         eventually("a takes writes", lambda: not sql(c, "create table t as select 42 as x"), WAIT_S)

@@ -2,8 +2,10 @@
 
 import getpass
 import os
+import shlex
 import socket
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -17,6 +19,7 @@ from zraft.cli.common.gateway_options import (
     Advertise,
     Certificate,
     ClientAuthority,
+    HttpAccounts,
     Insecure,
     PrivateKey,
     Users,
@@ -28,8 +31,10 @@ from zraft.cli.common.requirements import check_file_limit
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config
 from zraft.client.transport.own_nodes import use_own_nodes
-from zraft.config import Config
+from zraft.config import Config, accounts
+from zraft.config.endpoints import is_loopback
 from zraft.config.members import with_members
+from zraft.config.places import FILE, LOCK
 from zraft.errors import ClusterReplaced, ConfigError, KeyRefused
 from zraft.named_files import standard_input
 from zraft.supervisor import passed_config
@@ -60,6 +65,7 @@ def gateway(
     hash_password: Annotated[
         bool, typer.Option("--hash-password", help="Read a password, print its hash for --users, and exit.")
     ] = False,
+    http_account: HttpAccounts = None,
     insecure: Insecure = False,
     wait: Annotated[
         bool, typer.Option("--wait", help="Listen at once, and say for what it waits: --config, or the cluster.")
@@ -69,8 +75,8 @@ def gateway(
 ) -> None:
     """Speak HTTP for a cluster: a page, etcd's API, metrics.
 
-    It needs the packages of the extra gateway. On a loopback address it trusts all users of the host; elsewhere it
-    wants TLS, and client certificates or users with passwords.
+    It needs the packages of the extra gateway. Without users or client certificates, it trusts only its own account,
+    root, and the accounts of --http-account and gateway.accounts. All others get the probes, /version and /metrics.
     """
     # The hidden options are for a supervisor that starts a gateway: its pid, and a socket at which it listens already.
     if supervised is not None:
@@ -88,6 +94,8 @@ def gateway(
     check_file_limit()
     from_environment = variables.read(os.environ)
     host, port = address or (from_environment.host or "127.0.0.1", from_environment.port or PORT)
+    given = {"--config": config_file, "--listen": listen, "--advertise": advertise, "--node": node}
+    given |= {"--cert": cert, "--key": key}
     settings = Settings(
         host,
         port,
@@ -99,8 +107,14 @@ def gateway(
         users,
         insecure=insecure,
         variables=from_environment,
+        accounts=accounts.checked(http_account),
+        command=_own_command(given, wait=wait) if supervised is None else _supervisor_command(config_file),
     )
     access.check_protection(settings)  # Before any waiting.
+    if settings.checks_accounts and not is_loopback(host):
+        print_note("other hosts get only the probes, /version and /metrics; for more, see zraft help gateway")
+    if settings.accounts and not settings.checks_accounts:
+        print_note(f"{accounts.FLAG} has no effect beside --users, --client-ca or --insecure")
     # With --wait, the port opens before the cluster is found, so that clients learn what the gateway waits for.
     listener = server.listen(settings) if wait else None
     config = awaited(_own_config(config_file)) if listener is None else _awaited_at(listener, settings, config_file)
@@ -113,6 +127,20 @@ def gateway(
     if listen_fd is not None:  # The supervisor listens already.
         listener = socket.socket(fileno=listen_fd)
     raise typer.Exit(server.run(config, settings, lambda url: print(f"{SERVING}{url}", flush=True), listener))
+
+
+def _own_command(options: Mapping[str, object], *, wait: bool) -> str:
+    """Return the command line of a gateway with those of these options that have a value."""
+    words = [word for flag, value in options.items() if value is not None for word in (flag, str(value))]
+    return shlex.join(["zraft", "gateway", *words, *(["--wait"] if wait else [])])
+
+
+def _supervisor_command(config_file: Path | None) -> str:
+    """Return the commands that start a supervisor again, and with it its gateways."""
+    assert config_file is not None, "a supervisor names its file"
+    is_run_directory = config_file.name == FILE and config_file.with_name(LOCK).exists()
+    where = shlex.join(["--dir", str(config_file.parent)] if is_run_directory else ["--config", str(config_file)])
+    return f"zraft cluster down {where} && zraft cluster up {where} --detach"
 
 
 def _own_config(config_file: Path | None) -> Config:

@@ -1,8 +1,8 @@
 """``zraft service unit``: prints a unit of systemd for the node of this host, or for its gateway."""
 
 import os
-import pwd
 import sys
+from collections.abc import Sequence
 from itertools import chain
 from pathlib import Path
 from typing import Annotated
@@ -15,7 +15,7 @@ from zraft.cli.common.options import ConfigFile, LocalNode
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import load_config, local_node
 from zraft.cli.common.units import job_fields
-from zraft.config import Config
+from zraft.config import Config, accounts
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES
 from zraft.config.job.job_record import JobRecord
@@ -114,6 +114,7 @@ def unit(
     key: of_gateway.PrivateKey = None,
     client_ca: of_gateway.ClientAuthority = None,
     users: of_gateway.Users = None,
+    http_account: of_gateway.HttpAccounts = None,
     insecure: of_gateway.Insecure = False,
 ) -> None:
     """Print a systemd unit for this host's node or gateway.
@@ -129,12 +130,14 @@ def unit(
         options["--advertise"] = of_gateway.url_of(advertise)
     if listen is not None:
         options["--listen"] = listen
-    if not gateway and (options or insecure):
-        raise ConfigError(f"{next(iter(options), '--insecure')} is an option of a gateway; add --gateway")
+    trusted = accounts.checked(http_account)
+    if not gateway and (options or insecure or trusted):
+        flag = next(iter(options), "--insecure" if insecure else accounts.FLAG)
+        raise ConfigError(f"{flag} is an option of a gateway; add --gateway")
     config = load_config(config_file)
     own_node = local_node(config, config_file, node)
     if gateway:
-        print(gateway_unit_text(config, own_node, options, insecure=insecure, name=name), end="")
+        print(gateway_unit_text(config, own_node, options, insecure=insecure, name=name, trusted=trusted), end="")
         return
     print(unit_text(config, own_node, name), end="")
     for note in _environment_notes(config):
@@ -179,9 +182,15 @@ def unit_text(config: Config, node: NodeId | None, name: str | None = None) -> s
 
 
 def gateway_unit_text(
-    config: Config, node: NodeId | None, options: dict[str, str], *, insecure: bool, name: str | None = None
+    config: Config,
+    node: NodeId | None,
+    options: dict[str, str],
+    *,
+    insecure: bool,
+    name: str | None = None,
+    trusted: Sequence[str] = (),
 ) -> str:
-    """Return the unit for the gateway of a node, with these options; print a note if it will refuse to start."""
+    """Return the unit for the gateway of a node, with these options; print a note if it will refuse others."""
     url = None if node is None else config.node(node).http
     if url is not None and "--listen" not in options:
         place = url.partition("://")[2]
@@ -196,13 +205,15 @@ def gateway_unit_text(
         raise ConfigError("TLS needs --cert and --key; give both")
     has_tls = "--cert" in options
     if not (insecure or is_loopback(host) or (has_tls and options.keys() & {"--client-ca", "--users"})):
+        what = f"refuse to listen at {host}" if "--users" in options else "give other hosts only the probes and metrics"
         print_note(
-            f"this gateway will refuse to listen at {host}; print the unit again with --cert, --key and --client-ca or"
-            " --users, or with --insecure"
+            f"this gateway will {what}; for more, print the unit again with --cert, --key and --client-ca or --users,"
+            " or with --insecure"
         )
-    elif url is not None and url.startswith("https:") != has_tls:
+    if url is not None and url.startswith("https:") != has_tls:
         print_note(f"clients are told {url}, and this gateway has {'TLS' if has_tls else 'no --cert'}; change one")
     words = ["gateway", *([] if node is None else ["--node", node]), *chain.from_iterable(options.items())]
+    words += accounts.as_flags(trusted)
     reload = _RELOAD if has_tls or "--users" in options else ""
     if insecure:
         words.append("--insecure")
@@ -244,10 +255,7 @@ def _owner(*paths: str | None) -> str:
     The owner comes first because the unit is often printed with sudo.
     """
     uid = next((os.stat(path).st_uid for path in paths if path and os.path.exists(path)), os.getuid())
-    try:
-        return pwd.getpwuid(uid).pw_name
-    except KeyError:
-        return str(uid)
+    return accounts.name_of(uid)
 
 
 def _program(path: str) -> str:

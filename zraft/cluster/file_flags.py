@@ -10,7 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zraft.cluster.run_directory import RunDirectory
-from zraft.config.edit import rewrite
+from zraft.config import accounts
+from zraft.config.edit import rewrite, with_option
 from zraft.config.environment import read_text
 from zraft.config.job import job_record
 from zraft.config.job.edit import JobEdit
@@ -34,6 +35,7 @@ def with_flags(
     environment: Mapping[str, str],
     *,
     http: int | None = None,
+    http_accounts: tuple[str, ...] = (),
 ) -> tuple[str, tuple[str, ...]]:
     """Return the text of `file` with these flags, and notes on the settings that they replace.
 
@@ -42,11 +44,17 @@ def with_flags(
     Raises
     ------
     ConfigError
-        The text is invalid, or cannot take the ports of ``--http``.
+        The text is invalid, or cannot take the ports of ``--http`` or the accounts.
     """
     if http is not None:
         text = with_gateways(text, load_supervised(file, environment, text), http, environment)
+    dropped = []
+    if http_accounts:
+        dropped = [each for each in load_file_alone(str(file), text).gateway.accounts if each not in http_accounts]
+        text = with_option(text, "gateway", "accounts", list(http_accounts))
     text, notes = saving.written_in(file, text, edit)
+    if dropped:
+        notes += (f"{accounts.FLAG} replaces {accounts.KEY}, which had {', '.join(dropped)}",)
     if machines.machines:
         text = machines.written_in(file, text) or text
     return text, notes

@@ -27,6 +27,7 @@ Read the modules in this order:
 * `machine_list`: reads ``--machine``, and adds state machines to a configuration file.
 * `job`: the job as a type, and its edits.
 * `members`: the members that a node has recorded, where the configuration lists only that node.
+* `accounts`: the accounts that a gateway trusts.
 * `secret`: the secret file, and the keys that a configuration gives to a process.
 * `client_file`: gives the file of a client other keys of its cluster.
 """
@@ -40,6 +41,7 @@ from zraft.config.schema import (
     Discovery,
     Election,
     Events,
+    Gateway,
     Heartbeat,
     HookCheck,
     HookProgram,
@@ -66,6 +68,7 @@ __all__ = [
     "Discovery",
     "Election",
     "Events",
+    "Gateway",
     "Heartbeat",
     "HookCheck",
     "HookProgram",

@@ -105,6 +105,8 @@ class Settings:
             checked = self._check_program(key, value, layer)
         elif key == "modules.path":
             checked = self._check_directories(key, value, at, layer)
+        elif key == "gateway.accounts":
+            checked = self._check_accounts(key, value, at)
         else:
             checked = self._check_value(key, value, OPTIONS[key].type, at, layer)
         if checked is not INVALID:
@@ -248,6 +250,16 @@ class Settings:
             self.mistakes.append(f"{at}: {key}: must be a list of directories, not {describe_value(value)}")
             return INVALID
         return tuple(map(layer.base.project_path, value))
+
+    def _check_accounts(self, key: str, value: Any, at: str) -> Any:
+        """Return the names of accounts. They need not exist, since other hosts read the same file."""
+        if isinstance(value, str):
+            value = value.replace(",", " ").split()
+        names = value if isinstance(value, list | tuple) else [value]
+        if not all(type(each) is int or (_is_text(each) and each) for each in names):
+            self.mistakes.append(f"{at}: {key}: must be a list of names, uids or any, not {describe_value(value)}")
+            return INVALID
+        return tuple(map(str, names))
 
     def _check_value(self, key: str, value: Any, kind: Any, at: str, layer: Layer, *, endpoint: bool = False) -> Any:
         """Return a value as the type `kind`, with paths made absolute; or record a mistake, and return `INVALID`."""

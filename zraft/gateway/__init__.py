@@ -11,6 +11,7 @@ Starting:
 The way of a request, from the socket inwards:
 
 * `accepted` counts the connections, and checks their timeouts.
+* `accounts` decides whether a gateway without users trusts a connection.
 * `tls_connection` encrypts a connection, with the certificates that `tls` loads.
 * `connection` speaks HTTP/1.1. It sees the first bytes, and hands a gRPC connection over to `etcd`.
 * `access` decides who may do what. `logins` authenticates the `users`, and `credentials` reloads the users file and the

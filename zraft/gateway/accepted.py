@@ -6,8 +6,10 @@ HTTP/2 it is an asyncio transport. Its subclass in `tls_connection` adds TLS.
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any, cast
+
+from zraft.gateway.accounts import Accounts
 
 CONNECTIONS_MAX = 2_000
 """How many connections the gateway has at most."""
@@ -22,9 +24,10 @@ _REFUSAL = (
 
 
 class Connections:
-    """All connections of one gateway."""
+    """All connections of one gateway. `accounts` judges each, unless it is None."""
 
-    def __init__(self) -> None:
+    def __init__(self, accounts: Accounts | None = None) -> None:
+        self.accounts = accounts
         self.open: set[Accepted] = set()
         self.in_handshake: dict[Accepted, None] = {}
         """The open connections that have not completed their TLS handshake, the oldest first."""
@@ -70,6 +73,8 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
 
     Attributes
     ----------
+    refusal : str
+        Why the gateway does not trust its client; see `accounts`. The protocol gets no data until that is known.
     unread_s : float
         How long its client may read nothing while data waits for it.
     on_look : callable or None
@@ -80,6 +85,11 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
         self._connections = connections
         self._protocol_factory = speak
         self._protocol: asyncio.Protocol | None = None
+        self.refusal = ""
+        self._judging: asyncio.Task[None] | None = None
+        """Runs while the refusal is not known."""
+        self._held = b""
+        """What has arrived meanwhile."""
         self.unread_s = UNREAD_S
         self.on_look: Callable[[float], None] | None = None
         self._unsent = 0
@@ -92,10 +102,25 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the protocol, or refuse the connection if there are too many."""
         self._socket = cast(asyncio.Transport, transport)
-        if self._connections.admit(self):
-            self._begin()
-        else:
+        if not self._connections.admit(self):
             self._refuse()
+            return
+        accounts = self._connections.accounts
+        refusal = "" if accounts is None else accounts.refusal_of(transport)
+        if isinstance(refusal, str):
+            self.refusal = refusal
+        else:
+            self._judging = asyncio.create_task(self._await_refusal(refusal))
+        self._begin()
+
+    async def _await_refusal(self, refusal: Coroutine[Any, Any, str]) -> None:
+        self.refusal = await refusal
+        self._judging = None
+        held = self._held
+        self._held = b""
+        if held and self._protocol is not None:
+            self.resume_reading()
+            self._protocol.data_received(held)
 
     def _begin(self) -> None:
         self._protocol = self._protocol_factory()
@@ -107,7 +132,10 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
 
     def data_received(self, data: bytes) -> None:
         """Pass on what has arrived."""
-        if self._protocol is not None:
+        if self._judging is not None:
+            self._held += data
+            self.pause_reading()
+        elif self._protocol is not None:
             self._protocol.data_received(data)
 
     def pause_writing(self) -> None:
@@ -161,8 +189,8 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
         self._protocol = cast(asyncio.Protocol, protocol)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return what the socket knows."""
-        return self._socket.get_extra_info(name, default)
+        """Return what the socket knows, but not the socket: uvicorn then takes the addresses that are known already."""
+        return default if name == "socket" else self._socket.get_extra_info(name, default)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         """Send bytes, unless the connection has ended."""

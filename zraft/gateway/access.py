@@ -1,19 +1,20 @@
 """Access control: which requests the gateway lets in, and which user each of them belongs to.
 
-A gateway on a loopback address trusts everything on its host, except web pages of other origins. Elsewhere, `users`
-have passwords or certificates. With client certificates, a user whose name is the common name of the certificate needs
-no password.
+A gateway without users trusts some `accounts` of its host, except for web pages of other origins. `users` have
+passwords or certificates. With client certificates, a user whose name is the common name of the certificate needs no
+password.
 """
 
 import base64
 import socket
 from collections.abc import Collection, Mapping
+from functools import lru_cache
 from ipaddress import ip_address
 from typing import Any
 
 from fastapi import Depends, HTTPException, Request
 from starlette.datastructures import Headers
-from starlette.responses import JSONResponse
+from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from zraft.client.calls.on_behalf import on_behalf_of
@@ -21,11 +22,12 @@ from zraft.config import Config
 from zraft.config.endpoints import is_loopback
 from zraft.errors import ConfigError, Unavailable
 from zraft.gateway import documentation
+from zraft.gateway.etcd.failures import Code
 from zraft.gateway.logins import Logins
 from zraft.gateway.rest import raft
 from zraft.gateway.settings import Settings
 from zraft.gateway.ui import page
-from zraft.gateway.users import NOBODY, User
+from zraft.gateway.users import ANYBODY, NOBODY, User
 from zraft.gateway.users import Right as Right  # noqa: PLC0414 - routes take it from here, with `needs`
 
 OPEN_PATHS = frozenset(("/livez", "/readyz", "/health", "/version"))
@@ -33,6 +35,8 @@ OPEN_PATHS = frozenset(("/livez", "/readyz", "/health", "/version"))
 
 They only tell whether the gateway works.
 """
+_FOR_ALL_ACCOUNTS = OPEN_PATHS | {"/metrics"}
+"""What a gateway without users answers to a client that it does not trust."""
 ETCD_PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
 """The paths of etcd's API. That API checks rights itself, so that it can refuse with the errors that etcd uses."""
 _WITHOUT_DATA = (*OPEN_PATHS, "/metrics", "/status")
@@ -84,8 +88,9 @@ class AccessControl:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Carry out one request, or refuse it.
 
-        The checks run in this order: the request is not from another site (403), its user is known (401), and a user
-        who is confined to key prefixes may see the path (403). Routes then find the user in the request's state.
+        The checks run in this order: the request is not from another site (403), its account is trusted (403) or its
+        user is known (401), and a user who is confined to key prefixes may see the path (403). Routes then find the
+        user in the request's state.
         """
         if scope["type"] != "http":
             await self._app(scope, receive, send)
@@ -96,8 +101,14 @@ class AccessControl:
         if cross_site_reason:
             await self._refusal(scope, 403, cross_site_reason)(scope, receive, send)
             return
+        connection = scope["state"].get("connection")
+        if connection is not None and connection.refusal:
+            scope["state"]["user"] = NOBODY
+            app = self._app if path in _FOR_ALL_ACCOUNTS else self._to_untrusted(scope, headers, connection.refusal)
+            await app(scope, receive, send)
+            return
         try:
-            user = await self._user(headers, scope["state"].get("certificate"))
+            user = await self._user(headers, scope["state"].get("certificate")) if self._logins.names else ANYBODY
         except Unavailable as error:
             if path not in OPEN_PATHS:
                 await self._refusal(scope, 503, str(error), {"Retry-After": "1"})(scope, receive, send)
@@ -114,6 +125,16 @@ class AccessControl:
             return
         with on_behalf_of(user.in_store if user.prefixes else None):
             await self._app(scope, receive, send)
+
+    def _to_untrusted(self, scope: Scope, headers: Headers, reason: str) -> Response:
+        """Return the answer to an untrusted account, in the form that its client shows."""
+        path = path_of(scope)
+        if path.startswith(ETCD_PREFIXES):
+            message = f"zraft: {reason}"
+            return JSONResponse({"error": message, "code": int(Code.PERMISSION_DENIED), "message": message}, 403)
+        if path == "/" or "text/html" in headers.get("accept", ""):
+            return PlainTextResponse(f"zraft: {reason}\n", 403)
+        return self._refusal(scope, 403, reason)
 
     def _is_within_prefixes(self, path: str) -> bool:
         """Return whether a path reveals only what a client key that is confined to a prefix could learn.
@@ -158,13 +179,7 @@ class AccessControl:
 
         Any IP address counts, because a foreign site would have a name.
         """
-        if not host or host.lower().rstrip(".") in self._names:
-            return True
-        try:
-            ip_address(host)
-        except ValueError:
-            return False
-        return True
+        return not host or host.lower().rstrip(".") in self._names or _is_address(host)
 
     async def _user(self, headers: Headers, certificate: Any) -> User:
         """Return the user of a token, a certificate or a password. Unlike ``Basic ...``, a token has no blank."""
@@ -183,6 +198,15 @@ class AccessControl:
 def path_of(scope: Scope) -> str:
     """Return the path of a request, without the root path under which a proxy serves the gateway."""
     return str(scope["path"].removeprefix(scope.get("root_path", "")))
+
+
+@lru_cache(maxsize=16)
+def _is_address(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 def _without_port(host: str) -> str:
@@ -204,15 +228,14 @@ def own_url(config: Config, settings: Settings) -> str | None:
 
 
 def check_protection(settings: Settings) -> None:
-    """Raise `ConfigError` if the TLS options are incomplete, or other hosts could use the gateway unprotected."""
+    """Raise `ConfigError` if the TLS options are incomplete, or passwords would cross the network unencrypted."""
     if (settings.certificate is None) != (settings.key is None):
         raise ConfigError("--cert and --key belong together; give both")
     if settings.client_ca is not None and settings.certificate is None:
         raise ConfigError("--client-ca needs TLS; give --cert and --key too")
-    if settings.insecure or is_loopback(settings.host):
-        return
-    if settings.certificate is None or (settings.client_ca is None and settings.users is None):
+    is_protected = settings.certificate is not None or settings.insecure or is_loopback(settings.host)
+    if settings.users is not None and not is_protected:
         raise ConfigError(
-            f"--listen {settings.host}: other hosts could read and change everything; add --cert, --key and"
-            " --client-ca or --users, or --insecure if only hosts that you trust can reach it"
+            f"--listen {settings.host}: other hosts would send the passwords of --users in plain text; add --cert and"
+            " --key, or --insecure if only hosts that you trust can reach it"
         )

@@ -25,7 +25,7 @@ _USED_MAX = 10_000
 
 
 class Logins:
-    """Finds the user who sends a request. Without users, all who can connect have every right.
+    """Finds the user who sends a request. Without users, all whom `accounts` does not refuse have every right.
 
     Tokens are signed with `secret` and the user's password hash.
     """
@@ -68,7 +68,7 @@ class Logins:
     def user_of(self, certificate: Any, token: str = "") -> User:
         """Return the user of a token if there is one, or else of a certificate as the `ssl` module gives it."""
         if not self._users:
-            return ANYBODY  # Loopback, client certificates, or --insecure: see `access.check_protection`.
+            return ANYBODY  # A trusted account, a client certificate, or --insecure.
         user = self._owner(token) if token else self._users.get(common_name(certificate))
         return user or NOBODY
 

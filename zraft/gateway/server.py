@@ -16,10 +16,11 @@ import uvloop  # noqa: F401 - uvicorn would miss it only later, and with a trace
 from loguru import logger
 
 from zraft.client.transport.status import ask_all
-from zraft.config import Config
+from zraft.config import Config, accounts
 from zraft.errors import ConfigError
 from zraft.gateway.accepted import Accepted, Connections
 from zraft.gateway.access import AccessControl, check_protection, own_names, own_url
+from zraft.gateway.accounts import Accounts
 from zraft.gateway.answers import Budgeted
 from zraft.gateway.app import create_app
 from zraft.gateway.backend import Backend
@@ -160,7 +161,7 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None], listen
     logins = credentials.logins
     budget = Budget()
     app, api = create_app(settings, backend, credentials), Api(backend, settings, logins, budget)
-    connections = Connections()
+    connections = Connections(_accounts(config, settings, listener))
     http2 = GrpcServer(api).http2
     names = own_names(config, settings)
     advertised = own_url(config, settings)
@@ -196,6 +197,16 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None], listen
         asyncio.run(api.common.member.close())
         backend.close()
     return 0
+
+
+def _accounts(config: Config, settings: Settings, listener: socket.socket) -> Accounts | None:
+    """Return what judges the connections; None if accounts do not count."""
+    if not settings.checks_accounts:
+        return None
+    names = [*dict.fromkeys((*config.gateway.accounts, *settings.accounts))]
+    for name in accounts.unknown(names):
+        logger.warning("{}: this host has no account {!r}", accounts.KEY, name)
+    return Accounts(listener, names, settings.command)
 
 
 def _with_node(config: Config, node: NodeId | None) -> Config:

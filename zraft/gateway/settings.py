@@ -31,11 +31,20 @@ class Settings(msgspec.Struct, frozen=True):
     users: Path | None = None
     """File with the names, rights and hashed passwords of users; see `users`."""
     insecure: bool = False
-    """Whether the gateway may listen for other hosts without protection, although anyone there can do everything."""
+    """Whether the gateway may do without TLS beyond loopback. Without users, it then trusts all who can reach it."""
     timeout_s: float = 5.0
     """How long the cluster may take for each request."""
     variables: ApiVariables = ApiVariables()
     """What the environment variables of older systems set."""
+    accounts: tuple[str, ...] = ()
+    """The accounts to trust besides those of the configuration."""
+    command: str = "zraft gateway"
+    """The command line that starts this gateway again, without the accounts."""
+
+    @property
+    def checks_accounts(self) -> bool:
+        """Whether only the account of a client decides what it may do."""
+        return self.users is None and self.client_ca is None and not self.insecure
 
     @property
     def scheme(self) -> str:

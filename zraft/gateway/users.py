@@ -69,9 +69,9 @@ class User(NamedTuple):
 
 
 NOBODY = User(Right.NONE)
-"""An unauthenticated client of a gateway with users."""
+"""An unauthenticated client of a gateway with users, or an untrusted one of a gateway without."""
 ANYBODY = User(Right.ADMINISTER)
-"""Any client of a gateway without users."""
+"""A trusted client of a gateway without users."""
 
 
 def hash_password(password: str) -> str:

@@ -3,15 +3,17 @@
 Until the gateway has its configuration and its cluster, this tells clients what it is waiting for.
 """
 
+import asyncio
 import html
 import json
 import socket
-import ssl
 import threading
+from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import TracebackType
 from typing import Any, Self
 
+from zraft.gateway.accounts import Accounts
 from zraft.gateway.settings import Settings
 from zraft.gateway.tls import Tls
 
@@ -35,7 +37,7 @@ class WaitingRoom(ThreadingHTTPServer):
     Attributes
     ----------
     reason : str
-        What the gateway waits for. A gateway with users hides this, because no password is checked here.
+        What the gateway waits for. Only a client that the gateway trusts without a password is told.
     """
 
     def __init__(self, listener: socket.socket, settings: Settings) -> None:
@@ -44,7 +46,7 @@ class WaitingRoom(ThreadingHTTPServer):
         self.socket.close()
         self.socket = listener
         self.reason = _TO_STRANGERS
-        self.has_users = settings.users is not None
+        self._settings = settings
         self.tls = None if settings.certificate is None else Tls(settings).context
 
     def __enter__(self) -> Self:
@@ -62,15 +64,33 @@ class WaitingRoom(ThreadingHTTPServer):
         try:
             with request if self.tls is None else self.tls.wrap_socket(request, server_side=True) as end:
                 super().finish_request(end, client_address)
-        except (ssl.SSLError, ConnectionError, TimeoutError):
+        except OSError:
             return
+
+    def trusts(self, connection: socket.socket) -> bool:
+        """Return whether a client may know the `reason`. The accounts of the configuration are not known yet."""
+        if not self._settings.checks_accounts:
+            return self._settings.users is None
+        with closing(Accounts(self.socket, self._settings.accounts, self._settings.command)) as accounts:
+            refusal = accounts.refusal_of(_AsTransport(connection))
+            return not (refusal if isinstance(refusal, str) else asyncio.run(refusal))
+
+
+class _AsTransport(asyncio.BaseTransport):
+    """A socket in the form that `Accounts` takes."""
+
+    def __init__(self, end: socket.socket) -> None:
+        super().__init__({"socket": end, "sockname": end.getsockname(), "peername": end.getpeername()})
+
+    def is_closing(self) -> bool:
+        return False
 
 
 class _Handler(BaseHTTPRequestHandler):
     server: WaitingRoom
 
     def do_GET(self) -> None:
-        reason = _TO_STRANGERS if self.server.has_users else self.server.reason
+        reason = self.server.reason if self.server.trusts(self.connection) else _TO_STRANGERS
         if self.command in ("GET", "HEAD") and self.path == "/":
             code = 200
             kind = "text/html; charset=utf-8"

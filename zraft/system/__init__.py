@@ -26,6 +26,7 @@ module          what                                  without the calls of Linux
 `socket_paths`   a private place for sockets           the same
 `resources`     limits, memory and priority           children keep a raised limit; the use of memory is unknown
 `ports`         listen, find who listens on a port    a port in use names no cluster
+`peer_accounts`  the account of a local client        ``lsof``, which sees other accounts only for root
 `traffic`       the bytes in flight on a connection   unknown; a slow network counts as a silent node
 `neighbours`    ask for an IP address, announce it    none: a floating IP is refused
 `procfs`        what ``/proc`` says of processes      unknown

@@ -1,4 +1,4 @@
-"""The options that ``zraft gateway`` and ``zraft service unit`` share."""
+"""The options of a gateway that several commands share."""
 
 import re
 from pathlib import Path
@@ -22,7 +22,17 @@ ClientAuthority = Annotated[
 Users = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Lines of NAME, read|write|administer, a hash, and any prefixes.")
 ]
-Insecure = Annotated[bool, typer.Option("--insecure", help="Let other hosts in without TLS and names.")]
+Insecure = Annotated[
+    bool, typer.Option("--insecure", help="Let all accounts and other hosts in without TLS and names.")
+]
+HttpAccounts = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--http-account",
+        metavar="NAME",
+        help="Trust this account too, besides the gateway's own and root. Repeat it for more; any: all of this host.",
+    ),
+]
 
 
 def url_of(text: str) -> str:

@@ -19,7 +19,17 @@ _JOB = {
 }
 _GROUPS = {
     "cluster up": {
-        "Cluster": ("--nodes", "--dir", "--config", "--fresh", "--yes", "--http", "--machine", "--env-file"),
+        "Cluster": (
+            "--nodes",
+            "--dir",
+            "--config",
+            "--fresh",
+            "--yes",
+            "--http",
+            "--http-account",
+            "--machine",
+            "--env-file",
+        ),
         "Startup and output": ("--detach", "--wait", "--timeout", "--logs", "--quiet"),
         **_JOB,
     },

@@ -285,6 +285,11 @@ events:
   # `events` beside its log. See `zraft events`.
   heartbeats: false
 
+gateway:
+  # The accounts that a gateway without users trusts, besides its own and root: names, uids, or `any` for all accounts of
+  # its host. `zraft cluster up --http-account NAME` saves this. In the variable, put commas between the names.
+  accounts: []
+
 monitor:
   # Time between two updates of the table in `zraft monitor`. The lines of --plain and --json appear at once.
   # Also: ZRAFT_REFRESH_RATE_MILLIS.

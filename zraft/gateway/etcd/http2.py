@@ -300,6 +300,7 @@ class Stream:
         """Whether the client has sent all of its request."""
         self.reached_at = connection.reached_at
         self.certificate = connection.certificate
+        self.refusal = connection.transport.refusal
         self.task: asyncio.Task[None] | None = None
         self.room = Room(connection.server.budget, self)
         self.arrived = bytearray()

@@ -15,7 +15,7 @@ from zraft.gateway.etcd.framing import Messages
 from zraft.gateway.etcd.http2 import Headers, Http2Server, Stream
 from zraft.gateway.etcd.service import Call, Kind, Method
 from zraft.gateway.limits import STRANGER_BODY_BYTES_MAX
-from zraft.gateway.users import Right
+from zraft.gateway.users import NOBODY, Right
 
 MESSAGE_BYTES_MAX = 2 << 20
 """A longer message is refused before it has arrived."""
@@ -52,8 +52,10 @@ class GrpcServer:
         return self._serve(call, stream, messages)
 
     def _call(self, method: Method, stream: Stream, headers: dict[bytes, bytes]) -> Call:
+        if stream.refusal and method.right is not Right.NONE:
+            raise Failure(Code.PERMISSION_DENIED, f"zraft: {stream.refusal}")
         token = (headers.get(b"token") or headers.get(b"authorization", b"")).decode("latin-1")
-        user = self._api.common.logins.user_of(stream.certificate, token)
+        user = NOBODY if stream.refusal else self._api.common.logins.user_of(stream.certificate, token)
         self._api.check_right(method, user.right, has_token=bool(token))
         needs_leader = headers.get(b"hasleader") == b"true"
         timeout_s = framing.timeout_of(headers.get(b"grpc-timeout"))
