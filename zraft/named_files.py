@@ -1,7 +1,7 @@
 """Opens the files that a user names on the command line, by the conventions of Unix.
 
 ``-`` is standard input or output. A link is followed. A *stream* (a device, a pipe or an open descriptor) is written
-to, and never replaced.
+to, and never replaced. What is written here is not for other users, so a regular file gets the mode 0600.
 """
 
 import errno
@@ -22,6 +22,7 @@ GZIP = b"\x1f\x8b"
 """How a file that gzip has compressed begins."""
 _OUTPUT = 1
 """The descriptor of standard output."""
+_PRIVATE = 0o600
 _LINKS_MAX = 40
 """How many symbolic links are followed, as in Linux."""
 
@@ -171,12 +172,38 @@ def open_stream(path: Path) -> WholeOutput:
         return WholeOutput(os.open(path, os.O_WRONLY | os.O_NOCTTY), "w")
     if not os.get_inheritable(descriptor):  # It was closed at the start, and this process has given its number away.
         raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+    make_private(descriptor)
     return WholeOutput(os.dup(descriptor), "w")
 
 
 def open_new(path: Path) -> WholeOutput:
     """Open a stream, or create a file; raise `FileExistsError` if there is one, and `OSError` for other failures."""
-    return open_stream(path) if is_stream(path) else WholeOutput(followed(path), "x")
+    if is_stream(path):
+        return open_stream(path)
+    descriptor = os.open(followed(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL, _PRIVATE)
+    make_private(descriptor)  # For its warning, on a file system without modes.
+    return WholeOutput(descriptor, "w")
+
+
+def make_private(descriptor: int = _OUTPUT) -> None:
+    """Close an output to other users if it is a regular file; only print a warning if that fails.
+
+    The shell creates the file of ``> FILE`` by its umask, which usually lets all users read it.
+    """
+    if not _is_shared_file(descriptor):
+        return
+    why = "its file system has no modes"
+    try:
+        os.fchmod(descriptor, _PRIVATE)
+    except OSError as error:
+        why = f"its mode cannot be changed: {error.strerror}"
+    if _is_shared_file(descriptor):
+        print(f"zraft: warning: other users may read the output file, since {why}; protect it", file=sys.stderr)
+
+
+def _is_shared_file(descriptor: int) -> bool:
+    mode = os.fstat(descriptor).st_mode
+    return stat.S_ISREG(mode) and bool(mode & (stat.S_IRWXG | stat.S_IRWXO))
 
 
 def output_name(path: Path) -> str:

@@ -16,6 +16,7 @@ from zraft.client.transport.status import refreshed
 from zraft.cluster.local_records import LocalRecords
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, Unavailable
+from zraft.named_files import make_private
 from zraft.wire.event_reading import in_order_of_time
 from zraft.wire.events import RECORDED, Event
 
@@ -81,6 +82,7 @@ def events(
         raise unreachable_error
     for note in past.notes():
         print_note(note)
+    make_private()  # The events have the job's output.
     if json and not follows:
         print(f"[{','.join(map(event_as_json, merged(past.streams)))}]")
         if are_all_unreachable:

@@ -20,6 +20,7 @@ from zraft.config.machine_list import Choice
 from zraft.config.places import run_directory
 from zraft.errors import ZraftError
 from zraft.job.flags import as_words
+from zraft.named_files import make_private
 from zraft.system.clock import process_start_ms
 
 app = typer.Typer(add_completion=False)
@@ -84,6 +85,7 @@ def init(
         raise type(error)(f"{error}; {fix}") from error
     if is_private(machine.endpoints.peer):
         print_note(f"{machine.endpoints.peer} is a loopback address, so only nodes on this host can join")
+    make_private()
     if as_json:
         print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token), indent=2))
         return

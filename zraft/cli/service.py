@@ -15,11 +15,12 @@ from zraft.cli.common.options import ConfigFile, LocalNode
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import load_config, local_node
 from zraft.cli.common.units import job_fields
-from zraft.config import Config, accounts
+from zraft.config import Config, accounts, environment
 from zraft.config.endpoints import host_of, is_loopback
-from zraft.config.environment import VARIABLES
 from zraft.config.job.job_record import JobRecord
-from zraft.config.schema import scripts_of
+from zraft.config.project_paths import Base
+from zraft.config.schema import HookCheck, HookProgram, scripts_of
+from zraft.config.settings import PROGRAM_KEYS, Layer, read_program
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
 from zraft.job.checking.job_shell import lost_variables_warning
@@ -169,9 +170,26 @@ def _environment_notes(config: Config) -> list[str]:
 
 def _unit_variables() -> dict[str, str]:
     """Return the variables of this process that a unit sets."""
-    variables = {key: os.environ[key] for key in (*VARIABLES, "PYTHONPATH") if os.environ.get(key)}
+    variables = {key: os.environ[key] for key in (*environment.VARIABLES, "PYTHONPATH") if os.environ.get(key)}
     variables.pop("ZRAFT_SECURITY_KEY", None)  # All users can read a unit, and a node has no use for it.
+    for name, value in variables.items():
+        _refuse_hook_env(name, value)
     return variables
+
+
+def _refuse_hook_env(name: str, value: str) -> None:
+    """Raise `ConfigError` if a variable has the `env` of a hook, even if another variable overrides it."""
+    for given in environment.options({name: value}, [], []):
+        if given.key not in PROGRAM_KEYS:
+            continue
+        hook = read_program(given.key, value, Layer(name, Base(Path.cwd()), strict=False))
+        if hook.mistakes:
+            raise ConfigError(*hook.mistakes)
+        if isinstance(hook.value, HookProgram | HookCheck) and hook.value.env:
+            raise ConfigError(
+                f"{name}: has the env of a hook, and all users can read a unit;"
+                f" use an env_file, or unset {name} and put {given.key} into the configuration file"
+            )
 
 
 def unit_text(config: Config, node: NodeId | None, name: str | None = None) -> str:

@@ -105,7 +105,7 @@ def save(
     if last_piece.warning:
         print_note(last_piece.warning)
     if path.suffix == ".gz":
-        print(f"zraft: note: {file} is not compressed; for that: zraft snapshot save - | gzip > FILE", file=sys.stderr)
+        print_note(f"{file} is not compressed; for that: (umask 077; zraft snapshot save - | gzip > FILE)")
     size = last_piece.offset + len(last_piece.data)
     if as_json:
         keys = {

@@ -22,6 +22,7 @@ from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, NotFound
 from zraft.keys import new_pair
 from zraft.machines.keys.commands import JOIN, Key
+from zraft.named_files import make_private
 from zraft.text import iso, wants_colour
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
@@ -68,6 +69,7 @@ def create(
         nodes = {each.node: each.endpoints.client for each in client.members.list().members if each.endpoints}
         key = client.keys.add(name_of(pair.public), pair.public, JOIN, lasts_s=ttl)
     token = Token.of(config, pair, keyring.servers, nodes, key.ends_ms)
+    make_private()
     if as_json:
         print(json.dumps(token_keys(token), indent=2))
         return

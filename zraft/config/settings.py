@@ -37,7 +37,7 @@ _DOTTED = r"[^\W\d]\w*(?:\.[^\W\d]\w*)*"
 CLASS_PATH = re.compile(f"{_DOTTED}:{_DOTTED}")
 _CHECK = "hooks.check"
 _LEADER = "hooks.leader"
-_PROGRAM_KEYS = frozenset(f"hooks.{event}" for event in PROGRAMS)
+PROGRAM_KEYS = frozenset(f"hooks.{event}" for event in PROGRAMS)
 """Options whose value is a program."""
 _ON_FAILURE: dict[str, Any] = {
     _LEADER: Literal["step_down", "retry", "ignore"],
@@ -101,7 +101,7 @@ class Settings:
             mistake = f"{at}: {key}: no such option{nearest(key, OPTIONS)}"
             self._note_unknown(mistake, is_ignorable=not may_affect_connection(key, value))
             return
-        if key in _PROGRAM_KEYS:
+        if key in PROGRAM_KEYS:
             checked = self._check_program(key, value, layer)
         elif key == "modules.path":
             checked = self._check_directories(key, value, at, layer)

@@ -16,6 +16,7 @@ from zraft.cli.job.place import how_to_give
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.job.state.job_state import Phase, job_state
+from zraft.named_files import make_private
 from zraft.supervisor.output import LogLine, short_time
 from zraft.text import iso, one_line
 from zraft.wire.event_reading import body_of, happened_ms
@@ -68,6 +69,7 @@ def logs(
         lines = lines[max(0, len(lines) - count) :]
     for note in notes(past, lines, wants_more=count is None or count > len(lines)):
         print_note(note)
+    make_private()
     if as_json and not follow:
         print(json.dumps([line_keys(line) for line in lines]))
         return

@@ -34,7 +34,7 @@ from zraft.machines.kv.commands import (
     Written,
     printable,
 )
-from zraft.named_files import standard_input
+from zraft.named_files import make_private, standard_input
 
 app = typer.Typer(help="Read and write the key-value store.", add_completion=False, no_args_is_help=True)
 
@@ -218,6 +218,7 @@ def list_entries(
             wanted = Range(_raw(prefix), end_of_prefix(_raw(prefix)), revision)
             entries = client.kv.read(wanted, from_follower=from_follower, stale=stale).entries
     if as_json:
+        make_private()
         print(json.dumps([shown(entry) for entry in entries]))
         return
     for entry in entries:

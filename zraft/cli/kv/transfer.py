@@ -77,6 +77,7 @@ def export(client: Client, prefix: bytes, revision: int | None) -> None:
                 return
             page = client.kv.read(msgspec.structs.replace(query, key=page.next))
 
+    named_files.make_private()
     try:
         sys.stdout.writelines(formats.exported(entries()))
     except Compacted as error:
