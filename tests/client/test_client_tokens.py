@@ -29,7 +29,7 @@ def test_token_is_one_word_that_no_shell_changes():
         WORD.upper(),
         f"`{WORD}`.",
         json.dumps({"cluster": "zraft1", "token": WORD, "name": "token-00"}),
-        f"created the cluster zraft1 in /a0\n  zraft join {WORD} --listen tcp://10.0.0.2:7100\n",
+        f"created the cluster zraft1 in /a0\n  echo {WORD} | zraft join - --listen tcp://10.0.0.2:7100\n",
         f"{msgspec.structs.replace(TOKEN, cluster='older').word}\n{WORD}\n",
         WORD.encode("utf-16").decode(errors="ignore"),
     ],

@@ -73,7 +73,7 @@ def test_stop_waits_for_a_stubborn_job_on_a_host_that_is_cut_off(bridge):
     before = site.runs()
     bridge.heal()
     host.leader()
-    site.reader.follow(f"d$ zraft join TOKEN --listen tcp://10.0.0.4:7100 {STUBBORN}")
+    site.reader.follow(f"d$ echo TOKEN | zraft join - --listen tcp://10.0.0.4:7100 {STUBBORN}")
     host.leader(nodes=4)
     for name in (site.holder.name, "d"):
         host.zraft("leader", "--transfer", name)

@@ -536,8 +536,8 @@ def test_restored_record_promotes_no_redis_until_one_is_chosen(site: Site, is_ch
         """a$ zraft init --name redis --listen tcp://10.0.0.1:7100 --no-start > /dev/null
 a$ rm -r .zraft/data && zraft snapshot restore backup.snap --config .zraft/cluster.yaml
 a$ zraft cluster up --detach && zraft token create
-b$ zraft join TOKEN --listen tcp://10.0.0.2:7100
-c$ zraft join TOKEN --listen tcp://10.0.0.3:7100 --priority 0
+b$ echo TOKEN | zraft join - --listen tcp://10.0.0.2:7100
+c$ echo TOKEN | zraft join - --listen tcp://10.0.0.3:7100 --priority 0
 a,b$ cat /etc/zraft-redis/hooks.yaml >> .zraft/cluster.yaml
 b$ zraft job set --floating-ip 10.0.0.100/24"""
     )

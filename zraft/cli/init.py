@@ -85,12 +85,12 @@ def init(
         raise type(error)(f"{error}; {fix}") from error
     if is_private(machine.endpoints.peer):
         print_note(f"{machine.endpoints.peer} is a loopback address, so only nodes on this host can join")
+    join_flags = "".join(f" --floating-ip {each}" for each in machine.floating_ips) + as_words(machine.edit)
     make_private()
     if as_json:
-        print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token), indent=2))
+        print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token, join_flags), indent=2))
         return
     options.note_unsaved(settings)
-    join_flags = "".join(f" --floating-ip {each}" for each in machine.floating_ips) + as_words(machine.edit)
     output_lines = [] if no_start else hook_notes.output_lines(settings, where.strip())
     created = f"created the cluster {name} in {machine.directory.path}"
     print(created, start_line, *options.start_lines(settings), *output_lines, invitation(token, join_flags), sep="\n")

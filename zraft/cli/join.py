@@ -58,6 +58,8 @@ def join(
 ) -> None:
     """Join a cluster with a token.
 
+    Pipe the token in, since all users of this host can see an argument: echo TOKEN | zraft join - --listen ...
+
     The command gets the secret from the leader, starts a node in the background, and returns when that votes. If it is
     interrupted, repeat it. See zraft help hosts.
 

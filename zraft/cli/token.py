@@ -16,7 +16,7 @@ from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line, grid
-from zraft.cli.common.token_text import token_keys, warning
+from zraft.cli.common.token_text import join_command, token_keys, warning
 from zraft.client.client import Client
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, NotFound
@@ -74,7 +74,7 @@ def create(
         print(json.dumps(token_keys(token), indent=2))
         return
     print(token.word, flush=True)
-    print(f"{warning(token)}; use it with: zraft join TOKEN --listen tcp://HOST:PORT", file=sys.stderr)
+    print(f"{warning(token)}; use it with: {join_command('TOKEN')}", file=sys.stderr)
 
 
 @app.command("list")
