@@ -27,7 +27,7 @@ NEW = "fedcba9876543210"
 
 def restored(stopped: StoppedNodes, file: Path, directory: Path | None = None) -> Snapshot:
     with opened(file) as saved:
-        return restore.restore(saved, stopped.config, directory or stopped.path / "data")
+        return restore.restore(saved, stopped.config, directory or stopped.path / "data").snapshot
 
 
 def started(stopped: StoppedNodes, node: str) -> tuple[Machines, Recovered]:

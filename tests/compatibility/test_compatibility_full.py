@@ -57,7 +57,12 @@ def test_data_directories_open_with_all_values(old: Cluster, version: Version) -
 def test_backup_is_restored_with_all_values(old: Cluster, version: Version) -> None:
     values = json.loads((old.place / "values.json").read_text())
     old.environment |= {"ZRAFT_MODULES_PATH": str(old.directory)}
-    old.run("snapshot", "restore", "backup.snap", "--dir", "restored")
+    printed = json.loads(old.run("snapshot", "restore", "backup.snap", "--dir", "restored", "--json").stdout)
+    dropped = [(key["name"], key["role"], key["prefix"]) for key in printed["dropped_keys"]]
+    assert dropped == [(name, role, prefix) for name, _, role, prefix in values.get("client keys", ())]
+    if version >= contents.CLIENT_KEYS:
+        assert dropped
+        values["client keys"] = []
     restored = Cluster(old.sandbox, old.place / "restored")
     restored.control("up", "--detach")
     with restored.client() as client:

@@ -8,6 +8,7 @@ A write to a stream cannot be undone. So a stream is written last, and the key i
 
 import json
 import os
+import shlex
 from pathlib import Path
 
 import msgspec
@@ -49,7 +50,8 @@ def create_key_file(
 
     With `keep`, a file whose key has the same name, role and prefix keeps that key, and is rewritten only if the
     cluster has another id, secret, member or address by now. A file with a key that the cluster no longer knows gets a
-    new one. With `replace`, any other key of this name is revoked first.
+    new one. With `replace`, any other key of this name is revoked first, and the file may be for another secret, as
+    after a restore on a new host.
 
     Raises
     ------
@@ -76,8 +78,8 @@ def create_key_file(
             if _is_outdated(earlier, load(path, text=text, env={})):
                 write_private(path, text)
             return key, False
-        if held is not None and not {*held.servers} & {*keyring.servers}:  # The file is for another cluster.
-            raise _foreign(path)
+        if held is not None and not replace and not {*held.servers} & {*keyring.servers}:
+            raise ConfigError(f"{_foreign(path)}, or add --replace if this cluster has replaced that of the file")
         text = _text(config, client, wanted, pair, keyring)
         if replace and any(each.name == name for each in known.values()):
             _check_writable(path)
@@ -160,6 +162,25 @@ def described(key: Key | Create) -> str:
     """Return name, role and prefix of a key on one line."""
     prefix = f", prefix {printable(key.prefix)}" if key.prefix else ""
     return f"{key.name} (role {key.role}{prefix})"
+
+
+def renewal_command(key: Key, config: Config) -> str | None:
+    """Return the command that creates a key like `key` in the cluster of `config`; None if no command can."""
+    if b"\0" in key.prefix:  # An argument ends there, so the new key would allow more.
+        return None
+    prefix = f" --prefix {_shell_word(key.prefix)}" if key.prefix else ""
+    # With DNS discovery, the command runs in a container, and the client's file is outside.
+    output = "--keep --replace" if config.discovery.dns is None else "--output -"
+    cluster = f" --config {shlex.quote(config.path)}" if config.path else ""
+    return f"zraft key create {key.name} --role {key.role}{prefix} {output}{cluster}"
+
+
+def _shell_word(data: bytes) -> str:
+    """Return the word of a shell that stands for these bytes, on one printable line."""
+    text = os.fsdecode(data)
+    if text.isprintable():
+        return shlex.quote(text)
+    return "$'" + "".join(f"\\x{byte:02x}" for byte in data) + "'"
 
 
 def _register(client: Client, wanted: Create, path: Path, text: str, *, replaces: bool) -> Key:

@@ -51,7 +51,9 @@ def create(
     keep: Annotated[
         bool, typer.Option("--keep", help="If the file has this key already, only update the rest.")
     ] = False,
-    replace: Annotated[bool, typer.Option("--replace", help="Revoke any other key of this name.")] = False,
+    replace: Annotated[
+        bool, typer.Option("--replace", help="Revoke any other key of this name; --keep then takes any key file.")
+    ] = False,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
     as_json: AsJson = False,

@@ -22,6 +22,7 @@ import typer
 
 from zraft import named_files
 from zraft.admin.backup import fetch_state
+from zraft.admin.key_file import described, renewal_command
 from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile, Machines
@@ -36,6 +37,7 @@ from zraft.cluster.run_directory import FILE, MEMBERS, new_run_directory
 from zraft.config import Config
 from zraft.config.machine_list import Choice, found_in
 from zraft.errors import ConfigError, UnfitMachine
+from zraft.machines.keys.commands import Key
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import count_keys
 from zraft.machines.registry import DESCRIBERS
@@ -192,6 +194,8 @@ def restore(
     Terms (and so fencing tokens) and revisions leap to the time in microseconds, at least 1,000,000 above those in
     FILE. So none is used twice, if the clock is roughly right. Client sessions of the old cluster are ended.
 
+    All client keys are dropped, since a backup lacks later revocations. The command prints how to renew each.
+
     The new cluster is not started.
     """
     with opened(named_files.path_of(file)) as saved, ExitStack() as stack:
@@ -226,7 +230,7 @@ def restore(
                 "no place for the new cluster; name a run directory with --dir, or a configuration with --config"
             )
         try:
-            snapshot = restore_cluster(saved, config, place.absolute())
+            snapshot, dropped_keys = restore_cluster(saved, config, place.absolute())
         except UnfitMachine:
             _refuse_unnamed(saved.path, config, saved.pieces())
             raise
@@ -234,7 +238,7 @@ def restore(
         print(f"zraft: warning: {warning}", file=sys.stderr)
     must_move_data = place.absolute() != Path(config.storage.directory)
     if as_json:
-        _print_restored(config, snapshot, place)
+        _print_restored(config, snapshot, place, dropped_keys)
         return
     noun = "nodes" if len(config.nodes) > 1 else "node"
     print(
@@ -245,6 +249,8 @@ def restore(
     if must_move_data:
         print(f"move each node's directory from {place} to {config.storage.directory}, where the node expects it")
     print(f"start it with: {start_command}")
+    if dropped_keys:
+        _print_dropped(config, dropped_keys)
     if config.hooks.leader is None:
         print_note("a backup has no job and no hooks; if the old cluster had any, set them again at the start")
 
@@ -305,12 +311,32 @@ def _with_local_machines(choice: Choice, pieces: Iterator[bytes]) -> Choice:
     return choice
 
 
-def _print_restored(config: Config, snapshot: Snapshot, place: Path) -> None:
+def _print_dropped(config: Config, dropped_keys: list[Key]) -> None:
+    print("dropped all client keys, since some may be revoked by now; after the start, renew those that are in use:")
+    for key in dropped_keys:
+        print(f"  {described(key)}")
+        print(f"    {renewal_command(key, config) or 'its prefix has a zero byte, so use Client.keys.add in Python'}")
+    if config.security.secret_file is None:
+        print_note(
+            "the new cluster has no secret, so it asks for no keys, and cannot create any; see zraft help security"
+        )
+
+
+def _print_restored(config: Config, snapshot: Snapshot, place: Path, dropped_keys: list[Key]) -> None:
     keys = {
         "cluster_id": f"{config.cluster_id:016x}",
         "index": snapshot.last.index,
         "term": snapshot.last.term,
         "directories": {node.id: str(place.absolute() / node.id) for node in config.nodes},
+        "dropped_keys": [
+            {
+                "name": key.name,
+                "role": key.role,
+                "prefix": kv.printable(key.prefix) or None,
+                "command": renewal_command(key, config),
+            }
+            for key in dropped_keys
+        ],
     }
     print(json.dumps(keys, indent=2))
 

@@ -49,6 +49,7 @@ from zraft.config import Config, node_list
 from zraft.config.edit import keep_copy
 from zraft.config.members import with_members
 from zraft.errors import ConfigError, InvalidRequest, NotFound, StorageError
+from zraft.machines.keys.commands import Key
 from zraft.machines.leap import leap_target, new_generation
 from zraft.machines.registry import mount
 from zraft.machines.state import Machines
@@ -610,8 +611,17 @@ def _is_complete(directory: Path) -> bool:
 # -- restore: a new cluster from a saved snapshot ----------------------------------------------------------------------
 
 
-def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
-    """Write a data directory for each node of `config`; return the snapshot from which all of them start.
+class Restored(NamedTuple):
+    """The result of `restore`."""
+
+    snapshot: Snapshot
+    """The snapshot from which all nodes start."""
+    dropped_keys: list[Key]
+    """The client keys of the backup. The new cluster lacks them, since any of them may have been revoked later."""
+
+
+def restore(saved: SavedFile, config: Config, directory: Path) -> Restored:
+    """Write a data directory for each node of `config`.
 
     All nodes of the configuration become voters. If an earlier attempt was interrupted after it had put some
     directories in place, this one only puts the remaining ones in place.
@@ -637,8 +647,7 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
         return _resume_restore(saved, config, directories, written)
     for place in directories.values():
         data_directory.refuse_if_used(place)
-    machines = _empty_machines(config)
-    machines.restore(saved.pieces())
+    machines, dropped_keys = _without_keys(saved, config)
     disk_ids = {node: secrets.token_hex(16) for node in directories}
     target = _leap_target_now(machines.highest_number)
     snapshot, pieces = new_cluster_snapshot(machines, disk_ids, {}, target, keeps_sessions=False)
@@ -655,7 +664,14 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
             )
     for place in directories.values():
         data_directory.rename_into_place(place, RESTORING)
-    return snapshot
+    return Restored(snapshot, dropped_keys)
+
+
+def _without_keys(saved: SavedFile, config: Config) -> tuple[Machines, list[Key]]:
+    """Return the state of a backup without its client keys, and those keys."""
+    machines = _empty_machines(config)
+    machines.restore(saved.pieces())
+    return machines, machines.keys.drop_all()
 
 
 def _interrupted_restore(places: dict[NodeId, Path]) -> dict[NodeId, Path]:
@@ -674,20 +690,19 @@ def _interrupted_restore(places: dict[NodeId, Path]) -> dict[NodeId, Path]:
 
 def _resume_restore(
     saved: SavedFile, config: Config, places: dict[NodeId, Path], written: dict[NodeId, Path]
-) -> Snapshot:
-    """Finish an interrupted restore, and return its snapshot.
+) -> Restored:
+    """Finish an interrupted restore.
 
-    That snapshot is made again from `saved`, with the disk ids and the target of the first attempt. It equals the
+    Its snapshot is made again from `saved`, with the disk ids and the target of the first attempt. It equals the
     snapshot in the `written` directories only if that attempt had the same file and nodes.
     """
-    machines = _empty_machines(config)
-    machines.restore(saved.pieces())
+    machines, dropped_keys = _without_keys(saved, config)
     disk_ids = {node: str(verify(OsFileSystem(at, writable=False)).disk_id) for node, at in written.items()}
     target = _earlier_target(config, places, written)
     target = target if target > machines.highest_number else _leap_target_now(machines.highest_number)
     snapshot, _ = new_cluster_snapshot(machines, disk_ids, {}, target, keeps_sessions=False)
     _finish_restore(config, places, written, snapshot)
-    return snapshot
+    return Restored(snapshot, dropped_keys)
 
 
 def _earlier_target(config: Config, places: dict[NodeId, Path], written: dict[NodeId, Path]) -> int:

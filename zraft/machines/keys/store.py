@@ -90,6 +90,12 @@ class Keys:
         """Forget all tokens: each is worth the secret, and its revocation may be among the entries that were lost."""
         self._keep([key for key in self.by_public.values() if key.role != JOIN])
 
+    def drop_all(self) -> list[Key]:
+        """Forget all keys and tokens; return the keys, in the order of their names."""
+        dropped = [key for _, key in sorted(self._by_name.items()) if key.role != JOIN]
+        self._keep([])
+        return dropped
+
     def snapshot(self) -> Iterator[bytes]:
         """Return the keys as of this call."""
         keys = list(self.by_public.values())
