@@ -19,6 +19,7 @@ from tests.support.executables import write_script
 from tests.support.sandbox import MARK
 from zraft import config
 from zraft.cli.service import unit_text
+from zraft.config.schema import PROGRAMS
 from zraft.errors import ConfigError
 from zraft.job import bundled
 
@@ -159,6 +160,30 @@ def test_unit_has_no_key_and_no_line_that_a_value_brings(tmp_path, monkeypatch):
     text = unit_text(settings, "n1")
     assert "not-for-others" not in text
     assert 'Environment="ZRAFT_MACHINES=a: b\\x0aUser=other"\n' in text
+
+
+@pytest.mark.parametrize("value", ["{run: /bin/true, env: {PW: hunter2}}", ' {"run": "a", "env": {"PW": "hunter2"}}'])
+@pytest.mark.parametrize(
+    "name",
+    [*(f"ZRAFT_HOOKS_{each.upper()}" for each in PROGRAMS), "ZRAFT_SCRIPT_LEADER_PATH", "ZRAFT_SCRIPT_FOLLOWER_PATH"],
+)
+def test_variable_with_the_env_of_a_hook_is_refused(tmp_path, monkeypatch, no_variables, name, value):
+    """ZRAFT_HOOKS_LEADER overrides the older variable, but the unit would have both."""
+    settings = config.load(tmp_path / "c.yaml", text=NODE, env={})
+    monkeypatch.setenv("ZRAFT_HOOKS_LEADER", "{run: /bin/env, env: {}, env_file: vars}")
+    assert "env_file: vars" in unit_text(settings, "n1")
+    monkeypatch.setenv(name, value)
+    with pytest.raises(ConfigError, match=f"^{name}: has the env of a hook") as refusal:
+        unit_text(settings, "n1")
+    assert "hunter2" not in str(refusal.value)
+
+
+def test_overridden_hook_variable_with_a_mistake_is_refused(tmp_path, monkeypatch, no_variables):
+    settings = config.load(tmp_path / "c.yaml", text=NODE, env={})
+    monkeypatch.setenv("ZRAFT_HOOKS_LEADER", "/bin/true")
+    monkeypatch.setenv("ZRAFT_SCRIPT_LEADER_PATH", "{env: {PW: hunter2}}")
+    with pytest.raises(ConfigError, match="run: missing"):
+        unit_text(settings, "n1")
 
 
 @pytest.mark.parametrize("directory", ["two\nlines", "blank ", "backslash\\"])

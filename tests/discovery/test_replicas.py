@@ -88,11 +88,15 @@ def test_replica_with_a_mistake_ends_before_it_waits(name):
     assert "script: there is no such file" in name.run("node", "run", code=2, ZRAFT_HOOKS_LEADER="/no/such/script")
 
 
-def test_replicas_are_restored_from_a_backup(name):
+def test_replicas_are_restored_from_a_backup(name, monkeypatch):
+    write_secret(name.place / "secret", [new_pair()])
+    name.variables["ZRAFT_SECURITY_SECRET_FILE"] = str(name.place / "secret")
+    monkeypatch.setenv("ZRAFT_SECURITY_SECRET_FILE", str(name.place / "secret"))
     name.has(1)
     alone = name.start_replica(1, ZRAFT_DISCOVERY_EXPECT="1")
     before = led(1)[0]["cluster_id"]
     name.run("kv", "put", "greeting", "hello")
+    name.run("key", "create", "app", "--role", "read")
     name.run("snapshot", "save", "backup")
     stop(alone)
     assert "data: is not empty" in name.run("snapshot", "restore", "backup", code=2)
@@ -104,6 +108,9 @@ def test_replicas_are_restored_from_a_backup(name):
     assert {each["node"] for each in led(3)} == restored["directories"].keys()
     assert hellos()[0]["cluster_id"] == int(restored["cluster_id"], 16) != before
     assert name.run("kv", "get", "greeting").strip() == "hello"
+    (dropped,) = restored["dropped_keys"]
+    assert dropped["command"] == "zraft key create app --role read --output -"
+    assert "cluster_keys: " in name.run(*dropped["command"].split()[1:])
     stop(*running)
 
 

@@ -100,8 +100,11 @@ def test_compose_examples_run_as_printed(project):
     project.zraft("kv put greeting changed")
     assert project.box.attempt("cd /shared/new/config/docker; ./restore compose.yaml").returncode
     assert project.zraft("kv get greeting").split()[-1] == "changed"
-    assert project.run(restoring).split()[-1] == "hello"
+    said = project.run(restoring)
+    assert said.split()[-1] == "hello"
     project.until(f"{CURL}/readyz", "code=200")
+    (renewal,) = re.findall(r'"command": "(zraft key create app .*)"', said)
+    assert project.run(re.sub(r"zraft key create .* -(?= \|)", renewal, application)).split()[-1] == "blue"
 
 
 def test_compose_gateway_has_the_role_of_its_variable_and_a_quiet_start(project):

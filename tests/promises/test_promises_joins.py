@@ -239,7 +239,9 @@ def test_init_explains_a_mistake_and_writes_nothing(place: Sandbox, words: str, 
 def test_host_without_the_leader_script_gives_leadership_back(here: Host, place: Sandbox):
     script = write_script(place.path / "job", "exec sleep 600")
     invitation = here.zraft("init", "--name", "prod", "--dir", "a", "--id", "a", *listen(), "--leader-script", "job")
-    (token,) = re.findall(rf"echo (\w+) \| zraft join - --listen tcp://HOST:PORT --leader-script {script}\n", invitation)
+    (token,) = re.findall(
+        rf"echo (\w+) \| zraft join - --listen tcp://HOST:PORT --leader-script {script}\n", invitation
+    )
     here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
     a = on(here, "a")
     a.zraft("leader", "--transfer", "b", code=None)

@@ -58,7 +58,9 @@ def test_page_of_the_manual_works_as_written(bridge: Bridge, place: Sandbox):
         said[line.partition("  ")[0]] = output
         token = next(iter(re.findall(r"zraft1\w+", output)), token)
     assert "2 voters (a, b): tolerates no failure" in said["b$ echo TOKEN | zraft join - --listen tcp://10.0.0.2:7100"]
-    assert "3 voters (a, b, c): tolerates 1 failure" in said["c$ echo TOKEN | zraft join - --listen tcp://10.0.0.3:7100"]
+    assert (
+        "3 voters (a, b, c): tolerates 1 failure" in said["c$ echo TOKEN | zraft join - --listen tcp://10.0.0.3:7100"]
+    )
     assert said["c$ zraft kv get motto"] == "together"
     assert re.search(r"^b +leader", said["c$ zraft status"], re.MULTILINE)
     assert said["b$ zraft token list"].count("token-") == said["b$ zraft token revoke --all"].count("revoked") == 2

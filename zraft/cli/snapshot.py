@@ -249,8 +249,7 @@ def restore(
     if must_move_data:
         print(f"move each node's directory from {place} to {config.storage.directory}, where the node expects it")
     print(f"start it with: {start_command}")
-    if dropped_keys:
-        _print_dropped(config, dropped_keys)
+    _print_dropped(config, dropped_keys)
     if config.hooks.leader is None:
         print_note("a backup has no job and no hooks; if the old cluster had any, set them again at the start")
 
@@ -312,6 +311,8 @@ def _with_local_machines(choice: Choice, pieces: Iterator[bytes]) -> Choice:
 
 
 def _print_dropped(config: Config, dropped_keys: list[Key]) -> None:
+    if not dropped_keys:
+        return
     print("dropped all client keys, since some may be revoked by now; after the start, renew those that are in use:")
     for key in dropped_keys:
         print(f"  {described(key)}")

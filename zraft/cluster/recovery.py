@@ -42,6 +42,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from itertools import combinations
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 

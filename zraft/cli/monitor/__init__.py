@@ -30,7 +30,7 @@ from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import ConfigError
 from zraft.monitor.feed import LiveFeed
-from zraft.named_files import is_standard_output, make_private
+from zraft.named_files import is_standard_output
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
 from zraft.text import wants_colour
@@ -95,8 +95,6 @@ def monitor(
         raise ConfigError("--record: standard output shows the screen; name a file or a pipe")
     # None means the screen. Otherwise this makes a printer of lines, given the length of the longest node name.
     make_printer = line_printer(as_json=json) if plain or json or not _is_screen() else None
-    if not (once or brief):
-        make_private()  # The events have the job's output.
     only = node or []
     if replay is not None:
         _, names, arrivals = read(replay)

@@ -14,6 +14,7 @@ from zraft.config import Config
 from zraft.monitor.chronicle import Chronicle
 from zraft.monitor.cluster_file import ClusterFile
 from zraft.monitor.timeline import CLUSTER, KINDS, Happening
+from zraft.named_files import make_private
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
 from zraft.supervisor.process_log import ProcessLogReader
@@ -40,6 +41,7 @@ class EventPrinter:
         wants: Callable[[Event], bool],
         notice: Callable[[NodeId, int], str] | None = None,
     ) -> None:
+        make_private()  # The events have the job's output.
         self._render = render
         self._wants = wants
         self._notice = notice

@@ -1,0 +1,80 @@
+"""The client keys that a restore drops, and the commands that it prints for them."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.stopped_nodes import SESSION, VOTERS, StoppedNodes, log
+from tests.cluster.test_cluster_restore import NEW, started
+from zraft.admin.key_file import renewal_command
+from zraft.cli.snapshot import restore
+from zraft.keys import new_pair
+from zraft.machines import feature_level
+from zraft.machines.keys.commands import JOIN, MACHINE, Create, Key, encode
+from zraft.raft.types import Entry, EntryKind
+from zraft.storage import data_directory
+from zraft.wire.requests import Batch
+
+
+@pytest.fixture
+def backup(stopped: StoppedNodes) -> str:
+    """Return a backup with two keys and a token; the configuration is that of a new cluster."""
+    keys = [("web", "read", b""), ("app", "write", b"a b/"), ("token", JOIN, b"")]
+    creations = [encode(Create(name, new_pair().public, role, prefix)) for name, role, prefix in keys]
+    batches = [Batch(0, 0, feature_level.MACHINE, [encode(feature_level.KEYS)]), Batch(SESSION, 1, MACHINE, creations)]
+    entries = [Entry(1, index, EntryKind.COMMAND, 30, encode(batch)) for index, batch in enumerate(batches, 4)]
+    file = stopped.save([*log(3), *entries])
+    stopped.write_config(NEW)
+    return str(file)
+
+
+def test_restore_prints_each_dropped_key(
+    stopped: StoppedNodes, backup: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    restore(backup, config_file=stopped.file)
+    output, errors = capsys.readouterr()
+    assert output.splitlines()[-4:] == [
+        "  app (role write, prefix a b/)",
+        f"    zraft key create app --role write --prefix 'a b/' --keep --replace --config {stopped.file}",
+        "  web (role read)",
+        f"    zraft key create web --role read --keep --replace --config {stopped.file}",
+    ]
+    assert "the new cluster has no secret" in errors
+    assert [started(stopped, node)[0].keys.by_public for node in VOTERS] == [{}] * 3
+
+
+def test_interrupted_restore_drops_the_keys_on_all_nodes(
+    stopped: StoppedNodes, backup: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    rename = data_directory.rename_into_place
+
+    def rename_one(place: Path, suffix: str) -> None:
+        rename(place, suffix)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
+        patched.setattr(data_directory, "rename_into_place", rename_one)
+        restore(backup, config_file=stopped.file)
+    restore(backup, config_file=stopped.file, as_json=True)
+    dropped = json.loads(capsys.readouterr().out)["dropped_keys"]
+    assert [(key["name"], key["role"], key["prefix"]) for key in dropped] == [
+        ("app", "write", "a b/"),
+        ("web", "read", None),
+    ]
+    states = [started(stopped, node)[0] for node in VOTERS]
+    assert len({b"".join(each.snapshot()) for each in states}) == 1 and not states[0].keys.by_public
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("prefix", [b"it's $HOME/*", "é/".encode(), b"a\\\n", b"\xff'\x1b"])
+def test_shell_reads_the_prefix_as_it_was(stopped: StoppedNodes, prefix: bytes) -> None:
+    command = renewal_command(Key("app", "", "read", prefix), stopped.config)
+    assert command and command.isprintable()
+    script = f'zraft() {{ printf %s "$7"; }}; {command}'
+    assert subprocess.run(["bash", "-c", script], capture_output=True, check=True).stdout == prefix
+
+
+def test_prefix_with_a_zero_byte_gets_no_command(stopped: StoppedNodes) -> None:
+    assert renewal_command(Key("app", "", "read", b"a\0b"), stopped.config) is None
