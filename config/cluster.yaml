@@ -5,13 +5,14 @@
 cluster:
   name: zraft  # The data belongs to this name. After a rename, delete storage.directory to start empty.
 
+# Only your account and root can reach these sockets. tcp://HOST:PORT needs a secret: zraft help security
 # Once the cluster has run, do not edit this list by hand. Use `zraft cluster add` and `zraft cluster remove`.
 nodes:
-  - {id: n1, peer: "tcp://127.0.0.1:7101", client: "tcp://127.0.0.1:7201", events: "tcp://127.0.0.1:7301"}
-  - {id: n2, peer: "tcp://127.0.0.1:7102", client: "tcp://127.0.0.1:7202", events: "tcp://127.0.0.1:7302"}
-  - {id: n3, peer: "tcp://127.0.0.1:7103", client: "tcp://127.0.0.1:7203", events: "tcp://127.0.0.1:7303"}
-  - {id: n4, peer: "tcp://127.0.0.1:7104", client: "tcp://127.0.0.1:7204", events: "tcp://127.0.0.1:7304"}
-  - {id: n5, peer: "tcp://127.0.0.1:7105", client: "tcp://127.0.0.1:7205", events: "tcp://127.0.0.1:7305"}
+  - {id: n1, peer: "ipc://../.data/run/n1.peer", client: "ipc://../.data/run/n1.client", events: "ipc://../.data/run/n1.events"}
+  - {id: n2, peer: "ipc://../.data/run/n2.peer", client: "ipc://../.data/run/n2.client", events: "ipc://../.data/run/n2.events"}
+  - {id: n3, peer: "ipc://../.data/run/n3.peer", client: "ipc://../.data/run/n3.client", events: "ipc://../.data/run/n3.events"}
+  - {id: n4, peer: "ipc://../.data/run/n4.peer", client: "ipc://../.data/run/n4.client", events: "ipc://../.data/run/n4.events"}
+  - {id: n5, peer: "ipc://../.data/run/n5.peer", client: "ipc://../.data/run/n5.client", events: "ipc://../.data/run/n5.events"}
 
 # These samples only print the node's role. To move a service of your own, put two executable scripts next to the
 # Procfile (chmod 755), and replace `leader` and `follower` below with:

@@ -71,9 +71,8 @@ class Cluster:
             for number in range(1, nodes + 1)
         ]
         Path(self.config).parent.mkdir(0o700)
-        Path(self.config).write_text(
-            json.dumps({"nodes": listed, "security": {"secret_file": "secret" if is_encrypted else None}})
-        )
+        security = {"secret_file": "secret"} if is_encrypted else {"plain_text": True}
+        Path(self.config).write_text(json.dumps({"nodes": listed, "security": security}))
         self.run("secret", "create", ".zraft/secret")
 
     def run(self, *words: str) -> str:

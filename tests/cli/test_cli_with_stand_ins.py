@@ -362,6 +362,7 @@ def test_unit_notes_a_variable_that_only_the_running_node_has(config_file, monke
     reports = {"n1": Report("", {"some.key": Setting(1, origin)})} if origin else {}
     monkeypatch.delenv("ZRAFT_HOOKS_GRACE_MS", raising=False)
     monkeypatch.setenv("ZRAFT_LOG_LEVEL", "info")
+    monkeypatch.setenv("ZRAFT_SECURITY_PLAIN_TEXT", "true")
     monkeypatch.setattr(service.drift, "running", lambda _: {})
     monkeypatch.setattr(service.drift, "local_reports", lambda *_: reports)
     service.unit(config_file=config_file)

@@ -28,20 +28,10 @@ def start_honcho(cluster: Cluster, edit: Callable[[Path], None] = lambda place: 
 
 
 def _example(place: Path) -> None:
-    """Create the Procfile and a configuration with sockets instead of fixed ports."""
+    """Create the Procfile and the shipped configuration, as JSON, which is easier to edit."""
     shutil.copy(PROCFILE, place / "Procfile")
-    names = [f"n{number}" for number in range(1, 6)]
     (place / "config").mkdir(mode=0o700)
-    (place / "config/cluster.yaml").write_text(
-        json.dumps(
-            {
-                "nodes": [{"id": name, **{end: f"ipc://{name}.{end}" for end in ENDS}} for name in names],
-                "storage": {"directory": "../.data"},
-                "log": {"directory": "../.data/log"},
-                "hooks": yaml.safe_load(shipped_text())["hooks"],
-            }
-        )
-    )
+    (place / "config/cluster.yaml").write_text(json.dumps(yaml.safe_load(shipped_text())))
     shutil.copytree(ROOT / "scripts", place / "scripts")
     subprocess.run(["chmod", "-R", "a+w", place / "scripts"], check=True)  # As in a clone with umask 000.
     (place / "bin").mkdir()

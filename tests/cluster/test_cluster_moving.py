@@ -17,7 +17,7 @@ def test_second_move_keeps_the_orders_of_the_first(tmp_path: Path) -> None:
     new = moving.read_moves([f"{node}=tcp://127.0.2.{ord(node)}:{port}" for node in "bc"])
     own = f'id: a, peer: "{old["a"].peer}", client: "{old["a"].client}", events: "{old["a"].events}", join: true'
     file.write_text(f"membership: {{file: members.json}}\nnodes:\n  - {{{own}}}\n")
-    settings = config.load(file, env={})
+    settings = config.load(file, env={"ZRAFT_SECURITY_PLAIN_TEXT": "true"})
     write_members(settings, old)
     for node, to in new.items():
         list(moving.order(settings, {node: to}, {}))

@@ -10,6 +10,7 @@ from zraft.hooks import programs
 SAMPLES = {
     "cluster.name": ("other", "other"),
     "cluster.id": ("00000000000000ff", "00000000000000ff"),
+    "security.plain_text": ("true", True),
     "security.secret_file": ("/etc/secret", "/etc/secret"),
     "discovery.dns": ("node", "node"),
     "discovery.expect": ("5", 5),

@@ -9,6 +9,7 @@ import yaml
 from tests.support.example import EXAMPLE, shipped_text
 from zraft import config
 from zraft.config.environment import _OTHER_NAMES
+from zraft.config.plain_text import refuse_plain_text
 from zraft.config.schema import OPTIONS, SECTIONS
 
 TEXT = (Path(__file__).parents[2] / "zraft/docs/reference/configuration.yaml").read_text()
@@ -66,12 +67,7 @@ def test_example_and_reference_load_to_equal_settings():
 def test_example_loads_five_nodes_without_warning():
     loaded = config.load(EXAMPLE, text=shipped_text(), env={})
     assert [node.id for node in loaded.nodes] == ["n1", "n2", "n3", "n4", "n5"]
-    ports = [int(end.rpartition(":")[2]) for node in loaded.nodes for end in (node.peer, node.client, node.events)]
-    assert len(set(ports)) == 15
-    assert max(ports) < 32_768
-    assert all(
-        end.startswith("tcp://127.0.0.1:") for node in loaded.nodes for end in (node.peer, node.client, node.events)
-    )
+    refuse_plain_text(loaded)
     assert loaded.warnings == ()
 
 

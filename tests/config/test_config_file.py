@@ -262,10 +262,9 @@ def test_warnings_are_collected_not_printed(load, capsys):
         )
         + "heartbeat: {interval_ms: 101}\n"
     )
-    ratio, even, exposed = loaded.warnings
+    ratio, even = loaded.warnings
     assert "500 ms is less than 5 heartbeats of 101 ms" in ratio and "use 505 or more" in ratio
     assert "2 nodes survive no more failures than 1" in even
-    assert "n1 tcp://10.0.0.1:1 and 3 more can be reached from other hosts" in exposed
     assert capsys.readouterr() == ("", "")
 
 

@@ -96,13 +96,6 @@ def test_secret_file_is_private_and_keeps_a_chosen_mode(tmp_path: Path) -> None:
     assert "other users can read" in exposure(file)
 
 
-def test_only_plain_text_is_warned_of(tmp_path: Path) -> None:
-    for where in (NODES, "discovery: {dns: node}\n"):
-        assert "neither encrypted nor authenticated" in loaded(tmp_path, where).warnings[0]
-        assert loaded(tmp_path, where, ZRAFT_SECURITY_SECRET_FILE="secret").warnings == ()
-    assert loaded(tmp_path, CLIENT).warnings == ()
-
-
 def test_key_of_a_client_comes_before_the_secret_and_is_not_shown(tmp_path: Path) -> None:
     write_secret(tmp_path / "secret", [ONE])
     config = loaded(tmp_path, CLIENT, ZRAFT_SECURITY_SECRET_FILE=str(tmp_path / "secret"))
@@ -171,9 +164,8 @@ def test_secret_in_the_wrong_place_is_not_shown(tmp_path: Path, key: str, form: 
     assert key[:12] not in f"{as_configuration.value} {as_path.value}"
 
 
-def test_node_does_not_take_an_empty_variable_for_plain_text(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("ZRAFT_SECURITY_SECRET_FILE", "")
-    with pytest.raises(ConfigError, match="is empty"):
-        node_secret(loaded(tmp_path, NODES))
+def test_node_does_not_take_an_empty_variable_for_plain_text(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="tcp needs a secret"):
+        node_secret(loaded(tmp_path, NODES, ZRAFT_SECURITY_SECRET_FILE=""))
     write_secret(tmp_path / "secret", [ONE])
     assert node_secret(loaded(tmp_path, NODES + "security: {secret_file: secret}")) == (ONE,)

@@ -66,7 +66,7 @@ def test_systemd_accepts_the_unit_and_reads_odd_paths_as_they_are(tmp_path, is_l
     (home / ".zraft").mkdir(parents=True)
     (home / ".zraft" / "cluster.yaml").write_text(NODE)
     variables = {"ZRAFT_LOG_DIRECTORY": f"{ODD}\\"} | ({} if is_listed else {"ZRAFT_DISCOVERY_DNS": "node"})
-    (tmp_path / "zraft.service").write_text(printed(home, **variables))
+    (tmp_path / "zraft.service").write_text(printed(home, ZRAFT_SECURITY_PLAIN_TEXT="true", **variables))
     verify = ["systemd-analyze", "verify", "--man=no", str(tmp_path / "zraft.service")]
     done = subprocess.run(verify, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")

@@ -57,6 +57,7 @@ class Name:
         self.variables = {
             "ZRAFT_DISCOVERY_DNS": NAME,
             "ZRAFT_DISCOVERY_PORT": str(self.port),
+            "ZRAFT_SECURITY_PLAIN_TEXT": "true",
             _ANSWERS: str(place / "answers"),
         }
         self.nodes: dict[str, subprocess.Popen] = {}

@@ -79,6 +79,7 @@ class NodeRig:
             "nodes": [{"id": id, **{end: self._endpoint(kind, id, end) for end in ENDS}} for id in self.ids],
             "storage": {"segment_bytes": 1 << 20},
             "hooks": {"grace_ms": 300, "timeout_ms": 2_000},
+            **({} if kind == "ipc" else {"security": {"plain_text": True}}),
             **sections,
         }
         self.write()

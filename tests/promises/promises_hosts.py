@@ -175,9 +175,11 @@ def local_nodes(count: int) -> list[dict[str, Any]]:
 
 
 def configure(place: Sandbox, nodes: list[dict[str, Any]], name: str = "cluster.yaml", **sections: Any) -> Path:
-    """Write a configuration; commands find that of the usual name by themselves."""
+    """Write a configuration; commands find that of the usual name by themselves. Without `security`, tcp is plain text."""
     file = place.path / "config" / name
     file.parent.mkdir(mode=0o700, exist_ok=True)
+    if nodes[0]["peer"].startswith("tcp://") and not sections.get("security"):
+        sections["security"] = {"plain_text": True}
     file.write_text(yaml.safe_dump({"nodes": nodes, **sections}))
     return file
 

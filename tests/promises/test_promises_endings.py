@@ -2,7 +2,6 @@
 
 import importlib.util
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -18,13 +17,11 @@ from tests.support.awaiting import SOON_S, eventually
 from tests.support.example import shipped_text
 from tests.support.executables import write_script
 from tests.support.measuring import LIMIT_S, figures, size
-from tests.support.ports import free_port
 from tests.support.sandbox import ROOT, Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
 GONE_S = 5
-PORTS = re.compile(r"127\.0\.0\.1:(7\d\d\d)")
 SCRIPTS = {
     "with daemons": "setsid sleep 1000 &\n(setsid sleep 1000 &)\nexec sleep 1000",
     "that ignores SIGTERM": "trap '' TERM\nsleep 1000 &\nsleep 1000 &\nexec sleep 1000",
@@ -63,16 +60,12 @@ class Output:
 
 
 def checkout(copy: Path) -> Path:
-    """Copy the files that `honcho start` uses, with free ports in the configuration; return its path."""
+    """Copy the files that `honcho start` uses; return the path of the configuration."""
     for name in ("config", "scripts"):
         shutil.copytree(ROOT / name, copy / name)
     shutil.copy(ROOT / "Procfile", copy)
     file = copy / "config/cluster.yaml"
-    text = shipped_text()
-    named = sorted(set(PORTS.findall(text)))
-    assert len(named) == 3 * len(NODES)
-    ports = dict(zip(named, (free_port() for _ in named), strict=True))
-    file.write_text(PORTS.sub(lambda found: f"127.0.0.1:{ports[found[1]]}", text))
+    file.write_text(shipped_text())
     (copy / "bin").mkdir()
     write_script(copy / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
     return file

@@ -17,6 +17,7 @@ from zraft.cli.common.target import listed_node, load_config, places
 from zraft.config.effective import Report, settings_of
 from zraft.config.job.job_record import saved_checksum
 from zraft.config.machine_list import as_supervised
+from zraft.config.plain_text import refuse_plain_text
 from zraft.config.socket_place import with_usable_sockets
 from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
 from zraft.files import never_recreate
@@ -57,6 +58,7 @@ def run(
     if node is not None or settings.discovery.dns is None:
         node = listed_node(settings, config_file, node)
         settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
+    refuse_plain_text(settings)  # Before any directory is made.
     had_loguru_variable = "LOGURU_AUTOINIT" in os.environ
     os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
     from zraft.node import server  # noqa: PLC0415 - only now, after the checks and that variable

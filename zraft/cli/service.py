@@ -18,6 +18,7 @@ from zraft.cli.common.units import job_fields
 from zraft.config import Config, accounts, environment
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.job.job_record import JobRecord
+from zraft.config.plain_text import refuse_plain_text
 from zraft.config.project_paths import Base
 from zraft.config.schema import HookCheck, HookProgram, scripts_of
 from zraft.config.settings import PROGRAM_KEYS, Layer, read_program
@@ -140,6 +141,7 @@ def unit(
     if gateway:
         print(gateway_unit_text(config, own_node, options, insecure=insecure, name=name, trusted=trusted), end="")
         return
+    refuse_plain_text(config)  # Otherwise systemd would start the node again and again.
     print(unit_text(config, own_node, name), end="")
     for note in _environment_notes(config):
         print_note(note)

@@ -25,6 +25,7 @@ from zraft import errors
 from zraft.config import Config, load
 from zraft.config.in_memory import checked
 from zraft.config.loading import refuse_discovery
+from zraft.config.plain_text import refuse_plain_text
 from zraft.config.socket_place import with_usable_sockets
 from zraft.errors import ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
@@ -99,7 +100,7 @@ def run_node(
     Raises
     ------
     ConfigError
-        The configuration is invalid, or has no such node.
+        The configuration is invalid, has no such node, or has tcp endpoints without a secret.
     """
     if is_node:
         raise ConfigError(f'put run_node() below if __name__ == "{MAIN}": since each node imports this file')
@@ -110,6 +111,7 @@ def run_node(
         raise ConfigError(
             f"{settings.path or 'the configuration'}: there is no node {node!r} in it; its nodes are {', '.join(known)}"
         )
+    refuse_plain_text(settings)
     return ChildNode(settings, node, timeout_s)
 
 

@@ -11,6 +11,7 @@ from zraft.client.transport.status import TIMEOUT_S, ask, read_status
 from zraft.cluster.host import endpoints_at
 from zraft.config import Config, node_list
 from zraft.config.members import read_members, read_orders, write_orders
+from zraft.config.plain_text import why_not_at
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, InvalidRequest
 from zraft.files import why_unwritable
@@ -37,11 +38,13 @@ def order(config: Config, moves: Mapping[NodeId, Endpoints], environment: Mappin
     Raises
     ------
     ConfigError
-        The cluster is of another kind, or a file cannot be written.
+        The cluster is of another kind or lacks a secret, or a file cannot be written.
     InvalidRequest
         There is no such member, an address is that of another one, or the member still answers at its old address.
     """
     _check_kind(config)
+    if why := why_not_at(config, moves.values()):
+        raise ConfigError(why)
     configured = {each.id: Endpoints(each.peer, each.client, each.events) for each in config.nodes}
     # `membership.file` has the endpoints of the members as the log has them.
     logged = configured | read_members(config)

@@ -28,6 +28,7 @@ Read the modules in this order:
 * `job`: the job as a type, and its edits.
 * `members`: the members that a node has recorded, where the configuration lists only that node.
 * `accounts`: the accounts that a gateway trusts.
+* `plain_text`: the rule that tcp needs a secret.
 * `secret`: the secret file, and the keys that a configuration gives to a process.
 * `client_file`: gives the file of a client other keys of its cluster.
 """

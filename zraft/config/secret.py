@@ -15,6 +15,7 @@ from pathlib import Path
 from zraft import named_files
 from zraft.config.environment import read_text
 from zraft.config.loading import load_again
+from zraft.config.plain_text import refuse_plain_text
 from zraft.config.schema import Config
 from zraft.errors import ConfigError
 from zraft.keys import KeyPair, Keyring, fingerprint, is_secret, new_pair, pair_of
@@ -164,10 +165,7 @@ def node_secret(config: Config) -> tuple[KeyPair, ...]:
     if security.key is not None:
         source = config.origins.get("security.key", config.path)
         raise ConfigError(f"{source}: security.key is for a client; a node needs security.secret_file instead")
-    if security.secret_file is None and os.environ.get(VARIABLE) == "":
-        raise ConfigError(
-            f"{VARIABLE}: is empty; name the secret file, or unset it for a node that talks in plain text"
-        )
+    refuse_plain_text(config)
     return () if security.secret_file is None else read_secret(security.secret_file)
 
 

@@ -75,34 +75,11 @@ def warnings(settings: Settings) -> Iterator[tuple[str, str]]:
             at["nodes"],
             f"nodes: {len(nodes)} nodes survive no more failures than {len(nodes) - 1}; an odd number is better",
         )
-    if value["security.secret_file"] is None and value["security.key"] is None:
-        yield from _plain_text(settings)
 
 
 def is_name(text: str) -> bool:
     """Return whether a node may have this name."""
     return _NODE_ID.fullmatch(text) is not None and text not in (".", "..")
-
-
-def _plain_text(settings: Settings) -> Iterator[tuple[str, str]]:
-    """Yield a warning if other hosts can reach an endpoint. The caller has found that there is no encryption."""
-    exposed = [
-        f"{node['id']} {node[name]}"
-        for node in settings.nodes or []
-        for name in _ENDPOINTS
-        if not endpoints.is_private(node[name])
-    ]
-    key = "nodes" if exposed else "discovery.dns"
-    name = settings.values["discovery.dns"]
-    if exposed or name:
-        more = f" and {len(exposed) - 1} more" if len(exposed) > 1 else ""
-        first = exposed[0] if exposed else name
-        text = (
-            f"{key}: {first}{more} can be reached from other hosts,"
-            " and messages are neither encrypted nor authenticated: any process that reaches it can vote,"
-            " read and write; use it only in a network that you trust, or set security.secret_file"
-        )
-        yield settings.sources[key], text
 
 
 def _keys(value: dict[str, Any], at: dict[str, str]) -> Iterator[str]:

@@ -6,6 +6,7 @@ from math import inf
 
 import msgspec
 
+from zraft.config.plain_text import why_not_at
 from zraft.discovery.twins import Process
 from zraft.hooks.running.guard_process import GuardProcess
 from zraft.job.script_env import env_files
@@ -93,7 +94,7 @@ class ClientRequests:
                 case JoinRequest():
                     self._grow(client, request.id, partial(self._join, client, request))
                 case MembershipChange() if request.add:
-                    self._grow(client, request.id, partial(self._replica.request, client, request, batch, key))
+                    self._add(client, request, partial(self._replica.request, client, request, batch, key))
                 case LinkFaults():
                     self._transport.reply(client, self._connections.faulty_links.apply(request))
                 case HooksRestart():
@@ -110,6 +111,13 @@ class ClientRequests:
                     self._replica.request(client, request, batch, key)
                 case _:
                     self._replica.request(client, request, batch, key)
+
+    def _add(self, client: bytes, request: MembershipChange, add: Callable[[], None]) -> None:
+        """Call `add` as `_grow` does, unless this node may not send its log to the new members in plain text."""
+        if why := why_not_at(self._job.config, [each.endpoints for each in request.add]):
+            self._transport.reply(client, Reply(request.id, Outcome.INVALID, message=why))
+        else:
+            self._grow(client, request.id, add)
 
     def _grow(self, client: bytes, request_id: int, add: Callable[[], None]) -> None:
         """Call `add`, unless this node is the only voter, and its configuration is unfit for a larger cluster."""

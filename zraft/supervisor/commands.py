@@ -12,7 +12,8 @@ from typing import Any, NamedTuple, Protocol
 
 from zraft.admin.observe.roles import ROLES, by_role
 from zraft.client.transport.status import Elected
-from zraft.config import Config, node_list
+from zraft.config import Config, load, node_list
+from zraft.config.plain_text import refuse_plain_text
 from zraft.errors import InvalidRequest, NotFound, Unavailable, ZraftError
 from zraft.raft.types import NodeId, Role
 from zraft.supervisor.control import BAR_JOB, ReceivedRequest, Request
@@ -358,6 +359,7 @@ def _add(cluster: SupervisedCluster, request: Request) -> Steps:
         data = cluster.config.data_directory(name)
         if data.exists():
             raise InvalidRequest(f"{data}: holds the data of a removed node; move it away, or choose another name")
+        refuse_plain_text(load(cluster.config.path, env=cluster.environment))  # The new node reads the file as it is.
         cluster.set_config(node_list.add_node(cluster.config, name, cluster.environment))
     node = cluster.nodes[name]
     if node.state is State.PAUSED:

@@ -78,7 +78,7 @@ class Reload:
         """Run the startup checks; return new warnings, and the edits since `started` that a restart cannot apply."""
         new = self.config
         running = self._running
-        node_keyring(new)  # Raises if the secret cannot be read.
+        node_keyring(new)  # Raises if the secret is missing, or cannot be read.
         # Only new endpoints are checked, since the running gateways have their ports in use.
         running_gateways = {node.http for node in running.nodes}
         with_new_gateways = replace(new, nodes=tuple(node for node in new.nodes if node.http not in running_gateways))

@@ -20,7 +20,7 @@ from zraft.config.endpoints import is_private
 from zraft.config.places import CHECKOUT, FILE, LOCK, run_directory
 from zraft.errors import ConfigError
 
-_SHIPPED_CHECKSUM = 0x40B71F5A
+_SHIPPED_CHECKSUM = 0xF66BA7B3
 """CRC-32 of the settings in the checkout's file as it is shipped. There is no unedited copy to compare it with."""
 
 

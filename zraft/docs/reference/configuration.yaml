@@ -29,8 +29,8 @@ cluster:
 #   peer    for the other nodes
 #   client  for client requests
 #   events  for monitors
-# HOST must be a name or an address that the others can reach, never * or 0.0.0.0. Without security.secret_file, messages
-# are neither encrypted nor authenticated: use addresses other than loopback only in a network that you trust.
+# HOST must be a name or an address that the others can reach, never * or 0.0.0.0. tcp needs a secret, also on
+# loopback: see the section `security`.
 # Choose ports below 32768. Linux takes the ports of outgoing connections from 32768 up, and could take a node's port
 # while the node restarts.
 #
@@ -50,16 +50,20 @@ cluster:
 # Variable: ZRAFT_NODES, as YAML in one line. For containers, where the port inside differs from the one outside:
 # ZRAFT_CONTAINER_PORT=P makes `zraft node run` listen on P (peer), P + 1 (client) and P + 2 (events) of all addresses.
 nodes:
-  - {id: n1, peer: "tcp://127.0.0.1:7101", client: "tcp://127.0.0.1:7201", events: "tcp://127.0.0.1:7301"}
-  - {id: n2, peer: "tcp://127.0.0.1:7102", client: "tcp://127.0.0.1:7202", events: "tcp://127.0.0.1:7302"}
-  - {id: n3, peer: "tcp://127.0.0.1:7103", client: "tcp://127.0.0.1:7203", events: "tcp://127.0.0.1:7303"}
-  - {id: n4, peer: "tcp://127.0.0.1:7104", client: "tcp://127.0.0.1:7204", events: "tcp://127.0.0.1:7304"}
-  - {id: n5, peer: "tcp://127.0.0.1:7105", client: "tcp://127.0.0.1:7205", events: "tcp://127.0.0.1:7305"}
+  - {id: n1, peer: "ipc://../.data/run/n1.peer", client: "ipc://../.data/run/n1.client", events: "ipc://../.data/run/n1.events"}
+  - {id: n2, peer: "ipc://../.data/run/n2.peer", client: "ipc://../.data/run/n2.client", events: "ipc://../.data/run/n2.events"}
+  - {id: n3, peer: "ipc://../.data/run/n3.peer", client: "ipc://../.data/run/n3.client", events: "ipc://../.data/run/n3.events"}
+  - {id: n4, peer: "ipc://../.data/run/n4.peer", client: "ipc://../.data/run/n4.client", events: "ipc://../.data/run/n4.events"}
+  - {id: n5, peer: "ipc://../.data/run/n5.peer", client: "ipc://../.data/run/n5.client", events: "ipc://../.data/run/n5.events"}
 
 security:
   # The file with the secret that all nodes share: zraft secret create FILE. With it, every tcp endpoint is encrypted,
-  # and only nodes and clients with a key are let in. null: plain text. See `zraft help security`.
+  # and only nodes and clients with a key are let in. See `zraft help security`.
   secret_file: null
+  # Without a secret, a node does not start if `nodes` or supervisor.control has a tcp endpoint, or with discovery.dns.
+  # true allows that: any process that reaches a port can then read and change all data, and have scripts run.
+  # It has no effect beside secret_file, and clients do not need it.
+  plain_text: false
   # Only in the file of a client, which zraft key create writes: its secret key.
   key: null
   # Only there too: the public keys of the cluster, with blanks between them.
@@ -297,6 +301,7 @@ monitor:
 
 supervisor:
   # Endpoint on which `zraft cluster` commands reach the supervisor, the process that started the nodes.
+  # A tcp endpoint needs a secret, like those of the nodes.
   # Default: ipc://supervisor.sock
   control: ipc://../.data/run/supervisor.sock
   # The supervisor restarts a node that is unhealthy for this long. This is far above the election timeout, so another
