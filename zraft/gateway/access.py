@@ -101,14 +101,15 @@ class AccessControl:
         if cross_site_reason:
             await self._refusal(scope, 403, cross_site_reason)(scope, receive, send)
             return
-        connection = scope["state"].get("connection")
-        if connection is not None and connection.refusal:
-            scope["state"]["user"] = NOBODY
-            app = self._app if path in _FOR_ALL_ACCOUNTS else self._to_untrusted(scope, headers, connection.refusal)
+        if not self._logins.names:
+            connection = scope["state"].get("connection")
+            reason = "" if connection is None else connection.refusal
+            scope["state"]["user"] = NOBODY if reason else ANYBODY
+            app = self._to_untrusted(scope, headers, reason) if reason and path not in _FOR_ALL_ACCOUNTS else self._app
             await app(scope, receive, send)
             return
         try:
-            user = await self._user(headers, scope["state"].get("certificate")) if self._logins.names else ANYBODY
+            user = await self._user(headers, scope["state"].get("certificate"))
         except Unavailable as error:
             if path not in OPEN_PATHS:
                 await self._refusal(scope, 503, str(error), {"Retry-After": "1"})(scope, receive, send)

@@ -49,10 +49,10 @@ def create_app(settings: Settings, backend: Backend, credentials: Credentials) -
     if variables.root_path:
         app.add_middleware(_under_root_path, root_path=variables.root_path)
     app.add_exception_handler(ZraftError, answer_error)
+    app.include_router(kv.router)  # Routes are tried in this order, and keys get the most requests.
     app.include_router(page.create_router(variables.documentation_path))
     app.include_router(live.router)
     app.include_router(data_view.router)
-    app.include_router(kv.router)
     app.include_router(faults.router)
     app.include_router(probes.routes(backend, settings.timeout_s))
     app.include_router(metrics.routes(backend, credentials.tls))

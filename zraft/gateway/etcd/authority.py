@@ -10,6 +10,7 @@ nothing after it.
 """
 
 import re
+from functools import lru_cache
 from struct import Struct
 
 import hpack
@@ -84,16 +85,17 @@ class AuthorityFilter:
 
         If the first request is valid as it is, switch the filter off and return 0.
         """
+        given = bytes(self._held[_FRAME.size : end])
         try:
-            headers = [*self._decoder.decode(bytes(self._held[_FRAME.size : end]), raw=True)]
+            if not self._is_rewriting and _is_valid(given):
+                return self._give_up()
+            headers = [*self._decoder.decode(given, raw=True)]
         except hpack.HPACKError:
             return self._give_up()
         repaired = [
             (name, b"etcd" if name == b":authority" and not _VALID.fullmatch(value) else value)
             for name, value in headers
         ]
-        if repaired == headers and not self._is_rewriting:
-            return self._give_up()
         # libnghttp2 now lacks the client's HPACK table, so all later requests must be encoded again too.
         block = self._encoder.encode(repaired, huffman=False)
         self._is_rewriting = True
@@ -106,3 +108,13 @@ class AuthorityFilter:
             raise ValueError("headers that cannot be rewritten")
         self.is_needless = True
         return 0
+
+
+@lru_cache(maxsize=32)
+def _is_valid(block: bytes) -> bool:
+    """Return whether the first headers of a connection have a valid authority; raise `hpack.HPACKError` if malformed.
+
+    Decoding is slow, and a client that connects for each call tends to begin with the same bytes.
+    """
+    headers = hpack.Decoder(HEADERS_BYTES_MAX).decode(block, raw=True)
+    return all(_VALID.fullmatch(value) for name, value in headers if name == b":authority")

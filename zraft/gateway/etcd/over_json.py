@@ -95,15 +95,17 @@ class EtcdJson:
                 await _answer(send, _HTTP_CODES.get(failure.code, 500), body)
 
     def _call(self, method: Method, scope: Scope) -> Call:
-        headers = Headers(scope=scope)
+        headers = dict(scope["headers"])
         user = scope["state"]["user"]
         if scope["method"] != "POST":
             raise Failure(Code.UNIMPLEMENTED, "Method Not Allowed")
-        self._api.check_right(method, user.right, has_token=bool(headers.get("authorization")))
+        self._api.check_right(method, user.right, has_token=bool(headers.get(b"authorization")))
         host, port = scope["server"]
-        reached_at = headers.get("host") or (f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
-        needs_leader = headers.get("grpc-metadata-hasleader") == "true"
-        timeout_s = timeout_of(dict(scope["headers"]).get(b"grpc-timeout"))
+        reached_at = headers.get(b"host", b"").decode("latin-1") or (
+            f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        )
+        needs_leader = headers.get(b"grpc-metadata-hasleader") == b"true"
+        timeout_s = timeout_of(headers.get(b"grpc-timeout"))
         return Call(self._api.common, method, user, reached_at, needs_leader, timeout_s, scope["state"]["room"], [])
 
 
