@@ -178,8 +178,8 @@ def configure(place: Sandbox, nodes: list[dict[str, Any]], name: str = "cluster.
     """Write a configuration; commands find that of the usual name by themselves. Without `security`, tcp is plain text."""
     file = place.path / "config" / name
     file.parent.mkdir(mode=0o700, exist_ok=True)
-    if nodes[0]["peer"].startswith("tcp://") and not sections.get("security"):
-        sections["security"] = {"plain_text": True}
+    if nodes[0]["peer"].startswith("tcp://") and "security" not in sections:
+        place.environment["ZRAFT_SECURITY_PLAIN_TEXT"] = "true"  # Earlier releases refuse the key in a file.
     file.write_text(yaml.safe_dump({"nodes": nodes, **sections}))
     return file
 
