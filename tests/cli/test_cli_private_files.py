@@ -33,7 +33,9 @@ def test_new_recording_is_private(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         assert mode_of(tmp_path / "story") == 0o600
 
 
-def test_recording_makes_an_open_file_private(redirected: int, capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("mode", [0o640, 0o604])
+def test_recording_makes_an_open_file_private(redirected: int, capsys: pytest.CaptureFixture[str], mode: int) -> None:
+    os.fchmod(redirected, mode)
     with Recorder(Path(path_of_descriptor(redirected)), "zraft", ["n1"]):
         assert mode_of(redirected) == 0o600
     assert capsys.readouterr() == ("", "")

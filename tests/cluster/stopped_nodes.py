@@ -15,8 +15,8 @@ from zraft.machines.kv.commands import encode as encode_kv
 from zraft.machines.registry import mount
 from zraft.machines.state import Machines
 from zraft.raft.ready import Write
-from zraft.raft.types import Ballot, Entry, EntryKind, HardState, Membership, encode_membership
-from zraft.storage.data_directory import describe_snapshot
+from zraft.raft.types import Ballot, Entry, EntryKind, HardState, Membership, Recovered, encode_membership
+from zraft.storage.data_directory import describe_snapshot, start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.snapshots import NewFile
 from zraft.storage.wal import Storage
@@ -126,6 +126,25 @@ class StoppedNodes:
             new.write(piece)
         assert new.finish() == describe_snapshot(draft, pieces)
         return self.path / name
+
+
+def started(stopped: StoppedNodes, node: str) -> tuple[Machines, Recovered]:
+    """Start from a data directory as a node does."""
+    fs = OsFileSystem(stopped.data(node))
+    storage = Storage.open(
+        fs,
+        cluster_id=stopped.config.cluster_id,
+        node=node,
+        segment_bytes=1 << 16,
+        new_disk_id=lambda: "not to be drawn",
+    )
+    machines = Machines(mount(stopped.config)[0])
+    lines: list[str] = []
+    recovered = start_from(storage, machines.restore, lines.append)
+    assert lines == []
+    storage.close()
+    fs.close()
+    return machines, recovered
 
 
 @contextmanager

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.stopped_nodes import SESSION, VOTERS, StoppedNodes, log
-from tests.cluster.test_cluster_restore import NEW, started
+from tests.cluster.stopped_nodes import SESSION, VOTERS, StoppedNodes, log, started
 from zraft.admin.key_file import renewal_command
 from zraft.cli.snapshot import restore
 from zraft.keys import new_pair
@@ -26,7 +25,7 @@ def backup(stopped: StoppedNodes) -> str:
     batches = [Batch(0, 0, feature_level.MACHINE, [encode(feature_level.KEYS)]), Batch(SESSION, 1, MACHINE, creations)]
     entries = [Entry(1, index, EntryKind.COMMAND, 30, encode(batch)) for index, batch in enumerate(batches, 4)]
     file = stopped.save([*log(3), *entries])
-    stopped.write_config(NEW)
+    stopped.write_config("fedcba9876543210")
     return str(file)
 
 

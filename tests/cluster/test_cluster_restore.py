@@ -7,20 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.stopped_nodes import SESSION, VOTERS, StoppedNodes, log
+from tests.cluster.stopped_nodes import SESSION, VOTERS, StoppedNodes, log, started
 from zraft.cluster import recovery as restore
 from zraft.errors import ConfigError, NotFound, StorageError
 from zraft.machines.kv.commands import Get, decode_entry, encode
-from zraft.machines.registry import mount
-from zraft.machines.state import Machines
 from zraft.node.bootstrap import open_storage
-from zraft.raft.types import HardState, Recovered, Snapshot
+from zraft.raft.types import HardState, Snapshot
 from zraft.storage import data_directory as directories
 from zraft.storage.backup_file import opened
-from zraft.storage.data_directory import start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.verify import verify
-from zraft.storage.wal import Storage
 
 NEW = "fedcba9876543210"
 
@@ -28,25 +24,6 @@ NEW = "fedcba9876543210"
 def restored(stopped: StoppedNodes, file: Path, directory: Path | None = None) -> Snapshot:
     with opened(file) as saved:
         return restore.restore(saved, stopped.config, directory or stopped.path / "data").snapshot
-
-
-def started(stopped: StoppedNodes, node: str) -> tuple[Machines, Recovered]:
-    """Start from a data directory as a node does."""
-    fs = OsFileSystem(stopped.data(node))
-    storage = Storage.open(
-        fs,
-        cluster_id=stopped.config.cluster_id,
-        node=node,
-        segment_bytes=1 << 16,
-        new_disk_id=lambda: "not to be drawn",
-    )
-    machines = Machines(mount(stopped.config)[0])
-    lines: list[str] = []
-    recovered = start_from(storage, machines.restore, lines.append)
-    assert lines == []
-    storage.close()
-    fs.close()
-    return machines, recovered
 
 
 def test_restore_gives_all_nodes_equal_advanced_state(stopped: StoppedNodes) -> None:
