@@ -99,9 +99,8 @@ def test_unit_of_a_gateway_listens_at_the_port_of_http_and_reloads_its_files(tmp
     assert wanted in " ".join(shlex.split(unit["ExecStart"])) and "-HUP" in unit["ExecReload"]
     assert "only the probes and metrics" in run("service", "unit", "--gateway", cwd=tmp_path).stderr
     assert "will refuse to listen" in run("service", "unit", "--gateway", "--users", "users", cwd=tmp_path).stderr
-    assert " --http-account root --http-account any " in printed(
-        tmp_path, "--gateway", "--http-account", "root", "--http-account", "any"
-    )
+    accounts = ("--http-account", "root", "--http-account", "any")
+    assert " ".join(accounts) in run("service", "unit", "--gateway", *accounts, cwd=tmp_path).stdout
     for words, why in [
         (("--users", "users"), "add --gateway"),
         (("--http-account", "root"), "--http-account is an option of a gateway"),

@@ -9,9 +9,11 @@ import subprocess
 import sys
 import threading
 from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+import yaml
 
 from tests.gateway.access_rig import control
 from tests.gateway.asgi import ask
@@ -264,6 +266,14 @@ def test_waiting_room_tells_only_trusted_accounts(monkeypatch):
             with connect(listener, uid=uid) as client, client.makefile("rb") as answer:
                 client.sendall(b"GET / HTTP/1.0\r\n\r\n")
                 assert (b"a secret path" in answer.read()) == (uid == 0)
+
+
+def test_gateway_of_the_kubernetes_sample_checks_accounts():
+    documents = yaml.safe_load_all((Path(__file__).parents[2] / "config/kubernetes.yaml").read_text())
+    (deployment,) = (each for each in documents if each["kind"] == "Deployment")
+    (container,) = deployment["spec"]["template"]["spec"]["containers"]
+    words = container["command"] + container["args"]
+    assert "0.0.0.0:2379" in words and "--insecure" not in words
 
 
 def test_key_takes_names_and_uids(tmp_path):

@@ -101,11 +101,10 @@ class AccessControl:
         if cross_site_reason:
             await self._refusal(scope, 403, cross_site_reason)(scope, receive, send)
             return
-        if not self._logins.names:
-            connection = scope["state"].get("connection")
-            reason = "" if connection is None else connection.refusal
-            scope["state"]["user"] = NOBODY if reason else ANYBODY
-            app = self._to_untrusted(scope, headers, reason) if reason and path not in _FOR_ALL_ACCOUNTS else self._app
+        connection = scope["state"].get("connection")
+        if connection is not None and connection.refusal:
+            scope["state"]["user"] = NOBODY
+            app = self._app if path in _FOR_ALL_ACCOUNTS else self._to_untrusted(scope, headers, connection.refusal)
             await app(scope, receive, send)
             return
         try:
@@ -116,6 +115,9 @@ class AccessControl:
                 return
             user = NOBODY
         scope["state"]["user"] = user
+        if user is ANYBODY:
+            await self._app(scope, receive, send)
+            return
         if user.right is Right.NONE and path not in OPEN_PATHS and not path.startswith(ETCD_PREFIXES):
             challenge = {"WWW-Authenticate": 'Basic realm="zraft", charset="UTF-8"'}
             await self._refusal(scope, 401, "name and password are missing or wrong", challenge)(scope, receive, send)
@@ -184,6 +186,8 @@ class AccessControl:
 
     async def _user(self, headers: Headers, certificate: Any) -> User:
         """Return the user of a token, a certificate or a password. Unlike ``Basic ...``, a token has no blank."""
+        if not self._logins.names:
+            return ANYBODY
         first_word, blank, encoded = headers.get("authorization", "").partition(" ")
         token = "" if blank else first_word
         user = self._logins.user_of(certificate, token=token)
