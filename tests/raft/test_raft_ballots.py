@@ -143,6 +143,20 @@ def test_candidacy_is_lost_when_majority_refuses() -> None:
     assert rig.lost == [lost(1, "refused", ("n1",), ("n2", "n3"))]
 
 
+def test_refused_candidate_waits_longer_after_each_round() -> None:
+    rig = Told()
+    node = rig.rafts["n1"]
+    node.rounds = 4
+    stand_both(rig)
+    rig.cut = {("n2", "n1")}
+    rig.hold(RequestVote, by="n1")
+    rig.cut.clear()
+    rig.held = lambda packet: not isinstance(packet.message, (RequestVote, RequestVoteResponse))
+    rig.stabilize()
+    assert rig.lost == [lost(1, "refused", ("n1",), ("n2", "n3"))]
+    assert node.role.timeout_ms > 8 * node.settings.election_timeout_lower_ms
+
+
 def test_candidacy_is_lost_to_another_leader() -> None:
     rig = Told()
     stand_both(rig)

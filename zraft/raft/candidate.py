@@ -176,6 +176,7 @@ class Candidate(_Campaign):
                 state.become_leader(ballot, self.disk_ids)
             case Tally.LOST:
                 state.become_follower(state.term, None, "election")
+                state.begin_round()  # Otherwise two rivals with slow disks would refuse each other for ever.
 
     def lost(self, outcome: str) -> None:
         """Record that the candidacy ended without a win; called while the node is still in its term."""
