@@ -208,6 +208,17 @@ def test_leader_that_was_refused_is_followed_once_it_is_related():
     assert nodes.has_caught_up(follower)
 
 
+@pytest.mark.parametrize(("silent_ms", "expected"), [(0, "n9 leads another cluster"), (LONG_MS, "stays out")])
+def test_other_leader_is_called_a_second_cluster_only_beside_a_leader_that_is_heard(silent_ms, expected):
+    nodes = used()
+    follower = next(node.replica for node in nodes.running if node is not nodes.led())
+    foundings = follower._parts.foundings
+    now = follower.raft.now + silent_ms
+    assert not foundings.admits("n9", Heartbeat(follower.raft.term, 0, 1, disk_ids=()), now)
+    (warning,) = foundings.warnings(now)
+    assert expected in warning
+
+
 def test_old_directory_that_is_put_back_takes_no_entry():
     nodes = used()
     nodes.kill("n3")

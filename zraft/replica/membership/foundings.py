@@ -83,7 +83,8 @@ class Foundings:
         self._generations = generations
         self._send = send
         self._reminders = Reminders(lambda warning: log("ERROR", warning))
-        self._has_admitted_leader = False
+        self._admitted_at = -inf
+        """When a heartbeat was last admitted."""
         self._other_leader = _OtherLeader()
         if generations.mark.has_lost_data:
             raft.set_policy(replace(raft.policy, is_founded=True))
@@ -93,13 +94,14 @@ class Foundings:
         raft = self._raft
         if isinstance(message, _FROM_LEADER):
             # These go only to registered nodes, but an old data directory may have been put back at this start.
-            may_follow = self._has_admitted_leader or raft.leader is not None or not raft.log.last_index
+            may_follow = self._admitted_at > -inf or raft.leader is not None or not raft.log.last_index
             return may_follow and source != self._other_leader.node
         if isinstance(message, Heartbeat):
             is_admitted = self._admits_leader(source, message, now)
-            self._has_admitted_leader |= is_admitted
-            if is_admitted and source == self._other_leader.node:
-                self._other_leader = _OtherLeader()
+            if is_admitted:
+                self._admitted_at = now
+                if source == self._other_leader.node:
+                    self._other_leader = _OtherLeader()
             return is_admitted
         if isinstance(message, Inquiry):  # A comparison with another founding would outvote this node's data.
             return source == raft.leader and source != self.other_leader(now)
@@ -180,13 +182,20 @@ class Foundings:
 
     def other_leader(self, now: float) -> NodeId:
         """Return the leader of another founding that was heard lately; empty if there is none."""
-        lasts_ms = LASTING_TIMEOUTS * self._raft.settings.election_timeout_upper_ms
-        return self._other_leader.node if now < self._other_leader.heard_at + lasts_ms else ""
+        return self._other_leader.node if self._is_recent(self._other_leader.heard_at, now) else ""
+
+    def _has_own_leader(self, now: float) -> bool:
+        """Return whether this node's founding has a leader. A node that cannot stand never forgets a silent one."""
+        leader = self._raft.leader
+        return leader == self._raft.id or (leader is not None and self._is_recent(self._admitted_at, now))
+
+    def _is_recent(self, heard_at: float, now: float) -> bool:
+        return now < heard_at + LASTING_TIMEOUTS * self._raft.settings.election_timeout_upper_ms
 
     def stays_out(self, now: float) -> str:
         """Return why this node follows no leader although there is one, with the fix; empty if that is not so."""
         other = self.other_leader(now)
-        if not other or self._raft.leader is not None:
+        if not other or self._has_own_leader(now):
             return ""
         return split_brain.about_other_founding(self._raft.id, other)
 
@@ -195,6 +204,6 @@ class Foundings:
         raft = self._raft
         if raft.policy.is_founded and not raft.log.last_index and raft.leader is None:
             return [split_brain.about_lost_data()]
-        if (other := self.other_leader(now)) and raft.leader is not None:
+        if (other := self.other_leader(now)) and self._has_own_leader(now):
             return [split_brain.about_second_cluster(other)]
         return [*filter(None, [self.stays_out(now)])]
