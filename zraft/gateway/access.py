@@ -117,7 +117,12 @@ class AccessControl:
         scope["state"]["user"] = user
         if user is ANYBODY:
             await self._app(scope, receive, send)
-            return
+        else:
+            await self._pass_on_for(user, scope, receive, send)
+
+    async def _pass_on_for(self, user: User, scope: Scope, receive: Receive, send: Send) -> None:
+        """Carry out a request at a gateway with users, unless its user is unknown or may not see the path."""
+        path = path_of(scope)
         if user.right is Right.NONE and path not in OPEN_PATHS and not path.startswith(ETCD_PREFIXES):
             challenge = {"WWW-Authenticate": 'Basic realm="zraft", charset="UTF-8"'}
             await self._refusal(scope, 401, "name and password are missing or wrong", challenge)(scope, receive, send)
