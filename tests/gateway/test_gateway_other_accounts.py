@@ -48,7 +48,8 @@ def test_other_account_is_refused_until_it_runs_the_advised_command():
                 assert answer.endswith(" 403") and "the account nobody" in answer
             assert all(curl(NOBODY, port, path).endswith(" 200") for path in OPEN)
             assert curl(0, port, "/kv/password") == "hunter2 200"
-        advice = curl(NOBODY, first, "/").splitlines()[0].rpartition(": ")[2]
+        reason, _, advice = curl(NOBODY, first, "/").splitlines()[0].rpartition(": ")
+        assert "zraft cluster restart" in reason and "as root" in reason
         assert advice.startswith(f"zraft cluster down --dir {cluster.directory} && ")
         cluster.environment["ZRAFT_GATEWAY_ACCOUNTS"] = "daemon"  # The flag wins.
         for command in advice.split(" && "):

@@ -30,7 +30,7 @@ def encrypted(config: Config) -> Keyring:
     if keyring is None:
         raise ConfigError(
             f"{config.path or 'the configuration'}: there is no security.secret_file, "
-            "and a cluster without a secret lets everybody in; to turn encryption on, see zraft help security"
+            "and a cluster without a secret asks for no keys; to turn encryption on, see zraft help security"
         )
     return keyring
 

@@ -313,14 +313,13 @@ def _with_local_machines(choice: Choice, pieces: Iterator[bytes]) -> Choice:
 def _print_dropped(config: Config, dropped_keys: list[Key]) -> None:
     if not dropped_keys:
         return
-    print("dropped all client keys, since some may be revoked by now; after the start, renew those that are in use:")
+    when = "once the cluster has a secret" if config.security.secret_file is None else "after the start"
+    print(f"dropped all client keys, since some may be revoked by now; {when}, renew those that are in use:")
     for key in dropped_keys:
         print(f"  {described(key)}")
         print(f"    {renewal_command(key, config) or 'its prefix has a zero byte, so use Client.keys.add in Python'}")
     if config.security.secret_file is None:
-        print_note(
-            "the new cluster has no secret, so it asks for no keys, and cannot create any; see zraft help security"
-        )
+        print_note("the new cluster has no secret, so it asks for no keys; to give it one, see zraft help security")
 
 
 def _print_restored(config: Config, snapshot: Snapshot, place: Path, dropped_keys: list[Key]) -> None:

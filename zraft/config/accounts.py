@@ -37,7 +37,7 @@ def checked(given: Iterable[str] | None) -> tuple[str, ...]:
     """Return the values of the flag, each once; raise `ConfigError` if one is no account of this host."""
     names = tuple(dict.fromkeys(given or ()))
     if missing := unknown(names):
-        raise ConfigError(f"{FLAG}: this host has no account {missing[0]!r}; give a name, a uid, or {ANY}")
+        raise ConfigError(f"{FLAG}: this host has no account {missing[0]!r}; give it one name or uid, or {ANY}")
     return names
 
 

@@ -101,7 +101,10 @@ class Accounts:
 
     def _advice(self, names: Sequence[str]) -> str:
         command = f"{self._command} {shlex.join(accounts.as_flags(names))}"
-        return f"add {names[-1]} to {accounts.KEY} in its configuration and restart it, or start it with: {command}"
+        return (
+            f"add {names[-1]} to {accounts.KEY} in its configuration, and restart it, as with zraft cluster restart."
+            f" Or start it again as {accounts.name_of(os.geteuid())}, with the variables of its last start: {command}"
+        )
 
 
 def _is_local(client: Address, server: Address) -> bool:
