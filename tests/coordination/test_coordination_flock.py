@@ -81,7 +81,6 @@ def test_ignored_sigchld_does_not_hide_the_end(client: Client, app: Cluster) -> 
         ("-w5 job -- echo -n -- --ttl", 0, "-- --ttl"),
         ("-n -- -job echo -- a", 0, "-- a\n"),
         ("9 echo a", 0, "a\n"),
-        ("job echo a --ttl 20 --wait=1 -- -n", 0, "a -n\n"),  # As released versions read it.
     ],
 )
 def test_lines_of_flock(client: Client, app: Cluster, words: str, code: int, shown: str) -> None:
@@ -114,6 +113,7 @@ def test_lock_that_is_taken(client: Client, app: Cluster) -> None:
         ("-n 9", "9: a file descriptor cannot be locked"),
         ("job -c echo a", "-c takes the whole command as one word"),
         ("-w nan job true", "not nan"),
+        ("job echo a --ttl 20 --wait=1 -- -n", "zraft lock job --ttl 20 --wait=1 -- echo a -n"),
         ("-q job true", "No such option: -q"),
     ],
 )

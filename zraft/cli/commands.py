@@ -68,9 +68,6 @@ INTERRUPTED = 130
 """The exit code after Ctrl-C: 128 plus the number of SIGINT."""
 HTTP_PORT = "2379"
 """The default of ``zraft cluster up --http``: the port of etcd."""
-# The base class of all errors that typer raises about the command line. It comes from click, of which newer versions of
-# typer contain a copy. So it cannot be imported by one name, and is looked up among the bases of `BadParameter`.
-_CommandLineError: type[Any] = next(kind for kind in typer.BadParameter.__mro__ if kind.__base__ is Exception)
 
 
 class _Commands(usage.Group):
@@ -165,7 +162,7 @@ def run(arguments: list[str]) -> int:
     arguments = _with_port(aliases.expanded(arguments))
     try:
         result = app(arguments, prog_name="zraft", standalone_mode=False)
-    except _CommandLineError as error:
+    except usage.CommandLineError as error:
         raise mistakes.usage_error(error, arguments) from error
     except typer.Abort:
         return INTERRUPTED

@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 
 from zraft.admin.fencing import TOKEN_MAX, show_token
+from zraft.cli.common.command_words import WrapperCommand
 from zraft.cli.common.options import ConfigFile, Timeout
 from zraft.cli.common.target import client_config
 from zraft.client.client import Client
@@ -17,7 +18,7 @@ app = typer.Typer(add_completion=False)
 _DIGITS_MAX = 19
 
 
-@app.command()
+@app.command(cls=WrapperCommand)
 def fence(
     name: Annotated[str, typer.Argument(metavar="NAME", help="What the token is for.")],
     token: Annotated[str, typer.Argument(metavar="TOKEN", help="A number that rises with each holder.")],

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft.cli.common import durations
-from zraft.cli.common.usage import Command
+from zraft.cli.common.command_words import WrapperCommand
 from zraft.errors import ConfigError
 from zraft.system.execute import SHELL
 
@@ -56,29 +56,14 @@ Close = Annotated[bool, typer.Option("--close", "-o", help="Do not end the proce
 Verbose = Annotated[bool, typer.Option("--verbose", help="Say how long it has waited, and for which key.")]
 
 
-class FlockCommand(Command):
-    """A command that passes all words from CMD on to CMD."""
+class FlockCommand(WrapperCommand):
+    """A command that reads a line with any other option than zraft's own as flock does."""
 
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Put ``--`` before CMD, unless the line has only options of zraft's own: these may also follow CMD."""
-        before_dashes = takewhile("--".__ne__, args)
-        options = [word for word in before_dashes if word.startswith("-") and word != "-"]
-        if any(word.partition("=")[0] not in _OWN_OPTIONS for word in options):
-            name_at = self._next_argument(ctx, args, 0)
-            at = self._next_argument(ctx, args, name_at + 1)  # CMD is the argument after NAME.
-            if at < len(args) and "--" not in args[:at]:
-                args = [*args[:at], "--", *args[at:]]
-        return super().parse_args(ctx, args)
-
-    def _next_argument(self, ctx: Any, words: list[str], start: int) -> int:
-        """Return the position of the first word from `start` on that is neither an option nor the value of one."""
-        if "--" in words[:start]:
-            return start
-        options = [each for each in self.params if each.param_type_name == "option"]
-        parser = Command(self.name, params=options).make_parser(ctx)
-        parser.allow_interspersed_args = False
-        left_over = parser.parse_args(words[start:])[1]  # The parser stops at the first argument.
-        return len(words) - len(left_over)
+    def is_ambiguous(self, ctx: Any, own: list[str], command: list[str]) -> bool:
+        """Return False for a line of flock, in which no option of the lock follows CMD."""
+        before_dashes = takewhile("--".__ne__, [*own, *command])
+        options = {word.partition("=")[0] for word in before_dashes if word.startswith("-") and word != "-"}
+        return options.issubset(_OWN_OPTIONS) and super().is_ambiguous(ctx, own, command)
 
 
 def command_of(name: str, words: list[str] | None, script: str | None) -> list[str]:

@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli.common import durations
+from zraft.cli.common.command_words import WrapperCommand
 from zraft.cli.common.locked_run import LOST, Grace, Ttl, Wait, guarded, released, say_not_free
 from zraft.cli.common.options import ConfigFile
 from zraft.cli.common.streams import say
@@ -24,7 +25,7 @@ def _is_running(client: Client, name: str) -> bool:
     return any(each.holds and each.kind == ONCE for each in client.locks(os.fsencode(name)))
 
 
-@app.command()
+@app.command(cls=WrapperCommand)
 def once(
     name: Annotated[str, typer.Argument(metavar="NAME", help="What is to be done once.")],
     command: Annotated[list[str], typer.Argument(metavar="-- CMD", help="What to run, with its arguments.")],

@@ -10,7 +10,8 @@ No command imports another command, so whatever two of them need belongs here. N
 * The choice of a cluster: `target` loads its configuration, `nearby` finds others that the user may mean, and `awaited`
   waits for one that does not exist yet.
 * Checks: `requirements` checks the host, and `removal` checks that members can be removed safely.
-* The user's commands: `locked_run` runs one under a lock, and `watch_command` runs one after each change.
+* The user's commands: `command_words` finds one in the line, `locked_run` runs one under a lock, and `watch_command`
+  runs one after each change.
 * Output: `streams` sets up the standard streams, `terminal` has tables and colours, `history_table` fits a long table
   to the terminal, `fields` aligns labelled lines, `width` measures text, and `screen` draws on the whole terminal.
 * Wording: `status_text` for the status of nodes, `event_text` for events, `hook_words` for runs of hooks, `run_words`

@@ -12,6 +12,9 @@ from zraft.cli.common.mistakes import JOB_USAGE, NOT_NAN
 from zraft.cli.common.options import NUMBER_MAX
 from zraft.errors import ConfigError
 
+# The base class of all errors that typer raises about the command line. It comes from click, of which newer versions of
+# typer contain a copy. So it cannot be imported by one name, and is looked up among the bases of `BadParameter`.
+CommandLineError: type[Any] = next(kind for kind in typer.BadParameter.__mro__ if kind.__base__ is Exception)
 _EXAMPLES = re.compile(r"\n\nExamples(:|\n-+)\n+")
 """The heading of the examples in a help, with a colon, or underlined as in other docstrings."""
 
