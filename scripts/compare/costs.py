@@ -30,7 +30,7 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft import AsyncClient, Client
+from zraft import AsyncClient, Client, DistDict
 from zraft.machines.kv.commands import Grant, Range, encode
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))  # An earlier commit on the PYTHONPATH has its own scripts.
@@ -265,6 +265,40 @@ def grants(cluster: Cluster, size: int) -> Figures:
         yield each_us(cluster.all_s, 200, lambda: [client.lease(60).revoke() for _ in range(200)])
 
 
+def dict_reads(how: str) -> Callable[[Cluster, int], Figures]:
+    """Return the kind of work that reads a `DistDict` with values of so many bytes in this way."""
+
+    def figures(cluster: Cluster, size: int) -> Figures:
+        keys = [str(number) for number in range(min(1_000, (4 << 20) // size))]
+        with DistDict(cluster.client, "app/", cached=how == "cached") as data:
+            items = dict.fromkeys(keys, "v" * size)
+            data.update(items)
+            cluster.await_snapshots()
+
+            def watch() -> None:
+                with data.watch() as changes:
+                    data.update(items)
+                    for _ in keys:
+                        next(changes)
+
+            work, repeats = {
+                "get": (lambda: [data[key] for key in keys], 1),
+                "cached": (lambda: [data[key] for key in keys], 100),
+                "copy": (data.copy, 10),
+                "watch": (watch, 2),
+            }[how]
+
+            def repeat() -> None:
+                for _ in range(repeats):
+                    work()
+
+            while True:
+                yield each_us(cluster.all_s, repeats * len(keys), repeat)
+
+    figures.__doc__ = f"All processes' µs for each item of a DistDict, by {how}; the size is that of a value."
+    return figures
+
+
 def _over_http(port: int, *, is_json: bool) -> tuple[Callable[[], None], ...]:
     """Return functions that put, get, and close the connection."""
     connection = http.client.HTTPConnection("127.0.0.1", port)
@@ -346,7 +380,13 @@ class Kind(NamedTuple):
 
 
 THROUGH_GATEWAY = ("http", "json", "grpc", "http-new", "json-new", "grpc-new")
+DICT_READS = {
+    f"dict-{how}{ending}": Kind(dict_reads(how), size, parts=10)
+    for how in ("get", "cached", "copy", "watch")
+    for ending, size in (("", 16), ("-large", 100_000))
+}
 KINDS = {
+    **DICT_READS,
     "watchers": Kind(watchers, 200),
     "leases": Kind(leases, 3_000),
     "old": Kind(old, 90_000),
@@ -361,7 +401,7 @@ KINDS = {
     "turns": Kind(turns, 400),
     **{name: Kind(through_gateway(name), 200, parts=20) for name in THROUGH_GATEWAY},
 }
-COMPARED = ("watchers", "leases", "old", "waiters", "put", "single", "idle", "start", *THROUGH_GATEWAY)
+COMPARED = ("watchers", "leases", "old", "waiters", "put", "single", "idle", "start", *THROUGH_GATEWAY, *DICT_READS)
 GROWING = ("keys", "old", "watchers", "watches", "grants", "turns")
 
 
@@ -427,7 +467,7 @@ def main() -> None:
             sides = [(ROOT, size, "tcp"), (ROOT, size, "curve")] if args.encrypted else [first, (ROOT, size, "ipc")]
             before, after = compare(name, sides, args.rounds * KINDS[name].parts)
             print(
-                f"{name:9}{size:>8,}{before:>11,.2f} ->{after:>9,.2f}{after / before:>8.3f}x"
+                f"{name:18}{size:>8,}{before:>11,.2f} ->{after:>9,.2f}{after / before:>8.3f}x"
                 f"  {KINDS[name].figures.__doc__}",
                 flush=True,
             )

@@ -206,7 +206,7 @@ def test_json_is_shared_with_the_shell(cluster: FakeCluster, connect: Connect) -
     for key, text in {"workers": b"8", "saved": b'\xef\xbb\xbf{"a": [1.5, null]}\r\n', "big": b"1" + b"0" * 30}.items():
         client.kv.put(f"s/{key}", text)
     assert dict(data.items()) == {"workers": 8, "saved": {"a": [1.5, None]}, "big": 10**30}
-    assert DistDict(client, prefix="s/")["workers"] == 56, "the default stays, for the data that is stored with it"
+    assert DistDict(client, prefix="s/", encoding="msgpack")["workers"] == 56
     data["name"] = {"é": (True, "€")}
     assert client.kv.get("s/name") == '{"é":[true,"€"]}'.encode()
     assert data.compare_and_set("saved", {"a": (1.5, None)}, "new") and client.kv.get("s/saved") == b'"new"'

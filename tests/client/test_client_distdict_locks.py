@@ -1,5 +1,6 @@
-"""Which keys a `DistDict` without a prefix skips. No watch feeds the caches here."""
+"""Which keys a `DistDict` skips. No watch feeds the caches here."""
 
+import json
 from collections.abc import Callable
 
 import pytest
@@ -63,9 +64,38 @@ def test_similar_keys_stay_items(client: Client, cached: bool) -> None:
     assert dict(DistDict(client, encoding="json", cached=cached)) == dict.fromkeys(leased + plain, 1)
 
 
-def test_dict_with_a_prefix_skips_nothing(client: Client, cached: bool) -> None:
-    put_lock_keys(client)
-    assert len(DistDict(client, "zraft.", cached=cached)) == 2
+@pytest.mark.parametrize("prefix", ["a/", "b", "zraft.", "closed/"])
+def test_dict_with_a_prefix_skips_and_keeps_the_keys_of_locks(client: Client, cached: bool, prefix: str) -> None:
+    keys = put_lock_keys(client)
+    data = DistDict(client, prefix, cached=cached)
+    data["zz"] = 1
+    assert (len(data), data.copy(), [*data.items()]) == (1, {"zz": 1}, [("zz", 1)])
+    data.clear()
+    assert [entry.key.decode() for entry in client.kv.list()] == keys
+
+
+@pytest.mark.parametrize("value", ["web1", {"host": "web1"}, {"host": "web1", "pid": 7, "port": 80}])
+def test_key_named_after_its_lease_stays_an_item_with_the_users_value(client: Client, cached: bool, value: object):
+    lease = client.lease(60)
+    client.kv.put(f"app/{lease.number:x}", json.dumps(value, separators=(",", ":")), lease=lease)
+    data = DistDict(client, "app/", encoding="json", cached=cached)
+    assert data.copy() == {f"{lease.number:x}": value}
+    data["other"] = 1
+    revision = client.kv.revision()
+    data.clear()
+    assert (len(data), client.kv.list(), client.kv.revision()) == (0, [], revision + (1 if cached else 2))
+
+
+@pytest.mark.parametrize("has_lease", [False, True])
+def test_clear_keeps_a_lock_that_is_taken_after_its_read(client, cached, has_lease, monkeypatch) -> None:
+    lease = client.lease(60)
+    client.kv.put("app/item", b"1", lease=lease if has_lease else None)
+    data = DistDict(client, "app/", cached=cached)
+    key, name = f"app/lock/{lease.number:x}", "read" if cached else "list"
+    read = getattr(client.kv, name)
+    monkeypatch.setattr(client.kv, name, lambda query: (read(query), client.kv.put(key, own_note(), lease=lease))[0])
+    data.clear()
+    assert (client.kv.get("app/item"), client.kv.get(key)) == (None, own_note())
 
 
 def test_watch_skips_the_keys_of_locks(client: Client, cached: bool, monkeypatch: pytest.MonkeyPatch) -> None:

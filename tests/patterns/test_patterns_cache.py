@@ -109,7 +109,7 @@ def test_fork_and_copy_follow_too_and_an_unused_one_ends(zraft_client):
 
 
 def test_it_serves_through_an_outage_and_follows_afterwards(three):
-    with DistDict(three.file, "p/", cached=True, timeout_s=1) as data:
+    with DistDict(three.file, "p/", encoding="msgpack", cached=True, timeout_s=1) as data:
         three.run("kv", "put", "p/a", "1", "--timeout=30")
         eventually("it follows", lambda: data.get("a") == ord("1"))
         three.remember()

@@ -1,4 +1,4 @@
-"""A `DistDict` without a prefix, beside real holders and waiters."""
+"""A `DistDict` beside real holders and waiters."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client, DistDict
+from zraft.client.lock_holders import SINGLETON, own_note
 from zraft.gateway.etcd.lock_queue import LockQueues
 
 pytestmark = [pytest.mark.processes, pytest.mark.parametrize("cached", [False, True])]
@@ -34,11 +35,34 @@ def test_clear_frees_no_lock(zraft_client: Client, cached: bool) -> None:
         assert [next(changes) for _ in range(3)] == [("user/1", 4), ("user/1", data.MISSING), ("last", 1)]
 
 
-def test_dict_of_an_async_client_skips_a_lock_of_etcd(zraft_client: Client, zraft_config: Path, cached: bool) -> None:
+@pytest.mark.parametrize("initial", [False, True])
+def test_watch_with_a_prefix_skips_locks_of_any_age(zraft_client: Client, cached: bool, initial: bool) -> None:
+    client = zraft_client
+    lease = client.lease()
+    own = f"{lease.number:x}"
+    client.kv.put(f"app/{own}", b"7", lease=lease)
+    client.kv.put(f"app/closed/{own}", own_note(SINGLETON), ttl_s=500)
+    with DistDict(client, "app/", encoding="json", cached=cached) as data:
+        with client.lock("app/old"), client.semaphore("app/slots", 2), client.singleton("app/one"):
+            changes = data.watch(initial=initial)
+            with client.lock("app/new"), client.once("app/once"):
+                data["item"] = 1
+                assert data.copy() == {own: 7, "item": 1}
+        client.kv.delete(f"app/closed/{own}")
+        lease.revoke()
+        del data["item"]
+        expected = [(own, 7)] * initial + [("item", 1), (own, data.MISSING), ("item", data.MISSING)]
+        with changes:
+            assert [next(changes) for _ in expected] == expected
+            assert not changes._changes.previous, "old values would double the cost"
+
+
+@pytest.mark.parametrize("prefix", ["", "app/"])
+def test_dict_of_an_async_client_skips_a_lock_of_etcd(zraft_client, zraft_config: Path, cached: bool, prefix) -> None:
     async def run() -> None:
         async with AsyncClient(zraft_config) as client:
-            held, _ = await LockQueues(client).acquire(Mock(), b"l", lease.number)
-            with DistDict(client, cached=cached) as data:
+            held, _ = await LockQueues(client).acquire(Mock(), b"app/l", lease.number)
+            with DistDict(client, prefix, cached=cached) as data, data.watch():
                 assert not data
                 data.clear()
             assert await client.kv.entry(held.key)

@@ -1,5 +1,6 @@
 """Values are never misread, and a client fits into its program."""
 
+import copy
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -31,11 +32,16 @@ def test_numbers_of_a_msgpack_dict_are_no_counters(zraft_client):
             zraft_client.kv.increment("n")
 
 
-def test_stored_digit_reads_as_before_with_one_warning(zraft_client):
+@pytest.mark.parametrize("cached", [False, True])
+def test_stored_digit_needs_an_explicit_encoding(zraft_client, cached):
     zraft_client.kv.increment("hits")
-    done = python("import zraft; data = zraft.DistDict(zraft.Client()); print(data['hits'], *data.values())")
-    (warning,) = done.stderr.splitlines()
-    assert done.stdout == "49 49\n" and "hits" in warning and 'encoding="json"' in warning
+    data = DistDict(zraft_client, cached=cached)
+    reads = [data.get, data.pop, data.increment, data.setdefault, lambda _: data.copy(), lambda _: [*data.values()]]
+    for read in [*reads, copy.copy(data).get, lambda key: next(data.watch(key, initial=True))]:
+        with pytest.raises(InvalidRequest, match='hits may be the text 1 .*encoding="json".*encoding="msgpack"'):
+            read("hits")
+    assert copy.copy(DistDict(zraft_client, encoding="msgpack", cached=cached))["hits"] == 49
+    assert DistDict(zraft_client, encoding="json", cached=cached)["hits"] == 1
 
 
 @pytest.mark.parametrize("cached", [False, True])

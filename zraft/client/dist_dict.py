@@ -22,8 +22,9 @@ from zraft.client.calls.operations import described
 from zraft.client.client import Client
 from zraft.client.encodings import ENCODINGS
 from zraft.client.kv import checked_amount
-from zraft.client.patterns.mirror import Mirror, is_item
-from zraft.client.transactions import Compare, Delete, Put, raw
+from zraft.client.patterns.dict_items import is_item, skipped_keys
+from zraft.client.patterns.mirror import Mirror
+from zraft.client.transactions import Compare, Delete, Put, raw, span
 from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable
 from zraft.machines.kv.commands import COUNTS, KEY_BYTES_HIGHEST, KeyValue, Range, Removed
@@ -46,6 +47,8 @@ class _Missing:
 
 _BACKOFF_S = 0.002
 """The unit of the random pause after a conflict between two increments."""
+_CLEAR_ATTEMPTS = 10
+"""How often `clear` tries a single transaction while other clients add keys."""
 _jitter = random.SystemRandom()
 MISSING: Final = _Missing()
 """Stands for the absence of a value, because None is a value."""
@@ -72,13 +75,15 @@ class DistDict(MutableMapping[str, Any]):
         A client, which stays open when the dict is closed. Or what to create one from: a configuration, the path of a
         configuration file, or endpoints.
     prefix
-        Prepended to every key, so that one store can hold several dicts. A dict without a prefix skips the keys of
-        holders and waiters of locks, and the records of `Client.once`, when it lists, counts, pops, clears or watches.
+        Prepended to every key, so that one store can hold several dicts. A dict skips the keys of holders and waiters
+        of locks, and the records of `Client.once`, when it lists, counts, pops, clears or watches. Under a prefix, a
+        leased key with a value of your own is an item, and so is the candidate of an election.
     timeout_s
         The timeout of the client, if one is created.
     encoding
         How values are stored; all users of a prefix must agree. "json" is text that the shell and other languages read
-        and write too. "msgpack" also holds bytes, but takes the text ``8`` for the number 56, with a warning.
+        and write too. "msgpack" also holds bytes, but takes the text ``8`` for the number 56. The default is msgpack
+        too, but raises `InvalidRequest` for such a digit.
     cached
         Read all items now, follow their changes, and answer reads from memory, also during an outage. Reads see the
         writes of this dict at once, and those of others a moment later. The atomic methods still ask the cluster.
@@ -93,11 +98,11 @@ class DistDict(MutableMapping[str, Any]):
         prefix: str = "",
         *,
         timeout_s: float = 5.0,
-        encoding: Literal["msgpack", "json"] = "msgpack",
+        encoding: Literal["msgpack", "json"] | None = None,
         cached: bool = False,
     ) -> None:
         if encoding not in ENCODINGS:
-            raise ConfigError(f"encoding: must be {' or '.join(map(repr, ENCODINGS))}, not {encoding!r}")
+            raise ConfigError(f"encoding: must be 'msgpack' or 'json', not {encoding!r}")
         self._encoding = ENCODINGS[encoding]
         self._own: Client | None = None
         """The client created here, which is closed with the dict."""
@@ -123,7 +128,8 @@ class DistDict(MutableMapping[str, Any]):
 
     def __getstate__(self) -> dict[str, Any]:
         # A cache cannot be pickled, so the state says only whether there is one.
-        return vars(self) | {"_mirror": self._mirror is not None, "_encoding": self._encoding.name.lower()}
+        encoding = next(name for name, each in ENCODINGS.items() if each is self._encoding)
+        return vars(self) | {"_mirror": self._mirror is not None, "_encoding": encoding}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state, _encoding=ENCODINGS[state["_encoding"]])
@@ -175,7 +181,8 @@ class DistDict(MutableMapping[str, Any]):
         dict answers from memory, unless its cache has not yet caught up with its own last request to the cluster.
         """
         entries = self._kv.list(self._prefix) if self._mirror is None else self._mirror.consistent_entries()
-        return {self._key(entry): self._encoding.value_of(entry) for entry in entries if is_item(self._prefix, entry)}
+        items = [entry for entry in entries if is_item(self._prefix, entry)]
+        return dict(zip(self._keys(items), map(self._encoding.value_of, items), strict=True))
 
     def setdefault(self, key: str, default: Any = None) -> Any:
         """Set `key` to `default` if it is missing, and return its value; atomic."""
@@ -312,12 +319,10 @@ class DistDict(MutableMapping[str, Any]):
         if self._mirror is None:
             names = [raw(self._full_key(key)) for key in self]  # A subclass may hide keys, which then stay.
             BulkWrite(caller, len(names), self._note).delete(names)
-        elif self._prefix:
-            revision = self._kv.transaction(then=[Delete(self._prefix, prefix=True)]).revision
+        elif self._prefix and (revision := self._delete_prefix()) is not None:
             self._mirror.note_empty(revision)
         else:
-            # Without a prefix, the keys of locks lie among the items and must stay. So delete each run of adjacent
-            # items as one range.
+            # The keys of locks may lie among the items, and must stay. So delete each run of adjacent items as a range.
             self._mirror.reload()
             keys = set(self)
             entries = self._mirror.consistent_entries()
@@ -325,18 +330,43 @@ class DistDict(MutableMapping[str, Any]):
             between_locks = [[*group] for are_items, group in groups if are_items]
             BulkWrite(caller, sum(map(len, between_locks)), self._note).delete_ranges(between_locks)
 
+    def _delete_prefix(self) -> int | None:
+        """Delete all keys in one transaction, and return its revision; None if a lock may lie among them."""
+        for _ in range(_CLEAR_ATTEMPTS):
+            found = self._kv.read(Range(*span(self._prefix, None, prefix=True)))
+            if not all(is_item(self._prefix, entry) for entry in found.entries):
+                break
+            # A lock that is taken meanwhile has a new key, with a lease.
+            if any(entry.lease for entry in found.entries):
+                no_lock = Compare(self._prefix, "create_revision", "<", found.revision + 1, prefix=True)
+            else:
+                no_lock = Compare(self._prefix, "lease", "=", 0, prefix=True)
+            try:
+                done = self._kv.transaction(when=[no_lock], then=[Delete(self._prefix, prefix=True)])
+            except TooLarge:  # A transaction cannot examine that many keys.
+                break
+            if done.succeeded:
+                return done.revision
+        return None
+
     def watch(self, key: str | None = None, *, initial: bool = False) -> "DictWatch":
         """Return an iterator over the changes of `key`, or of the whole dict: each a key with its new value.
 
         The value is `MISSING` if the key was removed. With `initial`, the existing items come first. Close the iterator
         when done, or use it in a ``with`` statement.
         """
-        previous = not self._prefix  # Only the previous entry has the lease, which shows that a lock's key was removed.
-        if key is None:
-            changes = self._kv.watch(prefix=self._prefix, initial=initial, previous=previous)
-        else:
-            changes = self._kv.watch(self._full_key(key), initial=initial, previous=previous)
-        return DictWatch(changes, self._key, self._encoding.value_of, partial(is_item, self._prefix))
+        name = None if key is None else self._full_key(key)
+        # The removal of a key does not show whether that was a lock's. Its previous entry does, but doubles the size of
+        # each change. So a dict with a prefix finds the locks that exist at the start, and the watch sees the others.
+        skipped: set[bytes] = set()
+        first = 0
+        if self._prefix and not initial:
+            start, end = span(name or self._prefix, None, prefix=name is None)
+            skipped, revision = skipped_keys(self._client._caller, self._prefix, start, end)
+            first = revision + 1
+        begin = partial(self._kv.watch, initial=initial, start_revision=first, previous=not self._prefix)
+        changes = begin(prefix=self._prefix) if name is None else begin(name)
+        return DictWatch(changes, self._key, self._encoding.value_of, partial(is_item, self._prefix), skipped)
 
     def close(self) -> None:
         """End the cache, and close the client if it was created for this dict."""
@@ -413,11 +443,19 @@ class DistDict(MutableMapping[str, Any]):
         start = len(self._prefix.encode("utf-8", "surrogateescape"))
         return entry.key[start:].decode("utf-8", "surrogateescape")
 
+    def _keys(self, entries: list[KeyValue]) -> list[str]:
+        """Return the `_key` of each entry, at a lower cost."""
+        start = len(self._prefix.encode("utf-8", "surrogateescape"))
+        return [entry.key[start:].decode("utf-8", "surrogateescape") for entry in entries]
+
     def _entries(self, prefix: str) -> list[tuple[str, KeyValue]]:
         """Return the keys without the prefix of the dict, each with its entry, in the order of the keys."""
-        read = self._kv.list if self._mirror is None else self._mirror.entries
-        entries = read(raw(self._full_key(prefix)))
-        return [(self._key(entry), entry) for entry in entries if is_item(self._prefix, entry)]
+        name = raw(self._full_key(prefix))
+        if self._mirror is None:
+            items = [entry for entry in self._kv.list(name) if is_item(self._prefix, entry)]
+        else:
+            items = self._mirror.entries(name)
+        return list(zip(self._keys(items), items, strict=True))
 
     def _attempts(self) -> Iterator[None]:
         """Yield once for each try of a compare-and-set loop; raise `Unavailable` after the client's timeout."""
@@ -436,10 +474,13 @@ class DictWatch:
         key: Callable[[KeyValue], str],
         value: Callable[[KeyValue], Any],
         shows: Callable[[KeyValue], bool] = lambda _: True,
+        skipped: Iterable[bytes] = (),
     ) -> None:
         self._changes = changes
         self._shows = shows
         """Returns whether an entry is an item of the dict, and not for example the key of a lock."""
+        self._skipped = set(skipped)
+        """The keys that are known to exist and to be no items."""
         self._key = key
         self._value = value
 
@@ -449,11 +490,16 @@ class DictWatch:
     def __next__(self) -> tuple[str, Any]:
         while True:
             change = next(self._changes)
-            entry = change.previous if change.removed and change.previous else change.entry
-            if self._shows(entry):
-                key = self._key(entry)
-                value = MISSING if change.removed else self._value(entry)
-                return key, value
+            entry = change.entry
+            was_skipped = entry.key in self._skipped
+            if was_skipped:
+                self._skipped.remove(entry.key)
+            if not change.removed:
+                if self._shows(entry):
+                    return self._key(entry), self._value(entry)
+                self._skipped.add(entry.key)
+            elif not was_skipped and (change.previous is None or self._shows(change.previous)):
+                return self._key(entry), MISSING
 
     def close(self) -> None:
         """Stop watching."""

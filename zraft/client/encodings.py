@@ -1,7 +1,6 @@
 """How a `DistDict` turns values into bytes, and back."""
 
 import json
-import logging
 import math
 from collections.abc import Callable
 from types import NoneType
@@ -11,11 +10,6 @@ import msgspec
 
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import KeyValue, printable
-
-_WARNINGS_MAX = 1_000
-_warned_keys: set[bytes] = set()
-_log = logging.getLogger("zraft.distdict")
-"""This logger has no `NullHandler`, so its warnings reach standard error without a setup of `logging`."""
 
 
 class Encoding(NamedTuple):
@@ -30,6 +24,8 @@ class Encoding(NamedTuple):
     """The types that the format allows as keys of a dict."""
     advice: str
     """The end of the error message for a stored value that cannot be decoded."""
+    refuses_digits: bool = False
+    """Whether one digit of text raises. As a shell writes it, it is also valid msgpack: a number from 48 to 57."""
 
     def encode(self, value: Any) -> bytes:
         """Serialize a value; raise `InvalidRequest` if it would not survive the round trip."""
@@ -57,9 +53,11 @@ class Encoding(NamedTuple):
 
     def value_of(self, entry: KeyValue) -> Any:
         """Decode the value of an entry; raise `InvalidRequest`, naming the key, if the value has another format."""
-        # The text "0" to "9", as a shell writes it, is also valid msgpack: the numbers 48 to 57.
-        if len(entry.value) == 1 and entry.value.isdigit() and self.dump is _dump_msgpack:
-            _warn_of_digit(entry)
+        if len(entry.value) == 1 and self.refuses_digits and entry.value.isdigit():
+            raise InvalidRequest(
+                f"the value of {printable(entry.key)} may be the text {entry.value.decode()} or the msgpack number"
+                f' {entry.value[0]}; give the DistDict encoding="json" for text and counters, or encoding="msgpack"'
+            )
         try:
             return self.decode(entry.value)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
@@ -72,19 +70,6 @@ def _dump_msgpack(value: Any) -> bytes:
     if data.isdigit():
         return b"\xcc" + data  # 0xcc is the tag of ``uint 8``.
     return data
-
-
-def _warn_of_digit(entry: KeyValue) -> None:
-    """Warn once for each key whose value is one byte that may be a msgpack number or a digit as text."""
-    if entry.key not in _warned_keys and len(_warned_keys) < _WARNINGS_MAX:
-        _warned_keys.add(entry.key)
-        _log.warning(
-            "zraft: %s reads as the msgpack number %d, but may be the text %s; "
-            'for text and counters use encoding="json", otherwise assign the number again',
-            printable(entry.key),
-            entry.value[0],
-            entry.value.decode(),
-        )
 
 
 def _dump_json(value: Any) -> bytes:
@@ -104,15 +89,17 @@ def _finite(text: str) -> float:
 
 _parse_json = json.JSONDecoder(parse_float=_finite, parse_constant=_finite).decode
 _SCALARS = (NoneType, bool, int, float, str)
+_MSGPACK = Encoding(
+    "msgpack",
+    _dump_msgpack,
+    msgspec.msgpack.Decoder().decode,
+    (*_SCALARS, bytes, bytearray, memoryview),
+    (object,),
+    ', so no DistDict with this encoding has written it; read it with encoding="json", or with client.kv',
+)
 ENCODINGS = {
-    "msgpack": Encoding(
-        "msgpack",
-        _dump_msgpack,
-        msgspec.msgpack.Decoder().decode,
-        (*_SCALARS, bytes, bytearray, memoryview),
-        (object,),
-        ', so no DistDict with this encoding has written it; read it with encoding="json", or with client.kv',
-    ),
+    None: _MSGPACK._replace(refuses_digits=True),
+    "msgpack": _MSGPACK,
     "json": Encoding(
         "JSON",
         _dump_json,

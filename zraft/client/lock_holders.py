@@ -179,10 +179,10 @@ def is_coordination_entry(entry: KeyValue) -> bool:
     """Return whether an entry stands for a holder or a waiter, or records the success of a `Once`."""
     if entry.key.startswith(_ONCE_PREFIX) and b"/" not in entry.key:
         return True
-    return is_lock_key(entry.key, entry.lease) if entry.lease else _is_closed_singleton(entry)
+    return is_lock_key(entry.key, entry.lease) if entry.lease else is_closed_singleton(entry)
 
 
-def _is_closed_singleton(entry: KeyValue) -> bool:
+def is_closed_singleton(entry: KeyValue) -> bool:
     """Return whether an entry is a closed singleton's key, which has no lease; see `patterns.handover`."""
     if not entry.value.startswith(_NOTE_START) or not _QUEUE_KEY.fullmatch(entry.key):
         return False

@@ -16,5 +16,6 @@ task has which slot. These two and the plain lock share the handling of ``with``
 * `call_sites` finds where a block was entered or left.
 * `exit_callbacks` provides the exit methods, and releases what an interrupted block has left held.
 
-`asynchronous` has singleton, once and semaphore for asyncio. `mirror` is the cache of a `DistDict`.
+`asynchronous` has singleton, once and semaphore for asyncio. `mirror` is the cache of a `DistDict`, and `dict_items`
+tells its items from the keys of locks.
 """

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from zraft.client.calls.caller import Caller
 from zraft.client.kv import KeyValueClient
-from zraft.client.lock_holders import is_coordination_entry
+from zraft.client.patterns.dict_items import is_item
 from zraft.client.transactions import end_of_prefix
 from zraft.client.watches import Watch
 from zraft.errors import AccessDenied, ClusterReplaced, Compacted, Unavailable, ZraftError
@@ -20,11 +20,6 @@ from zraft.system.own_threads import own_thread
 
 RETRY_S = 0.5
 _log = logging.getLogger(__name__)
-
-
-def is_item(prefix: str | bytes, entry: KeyValue) -> bool:
-    """Return whether an entry is an item of a dict. Without a prefix, the keys of locks and of `Once` are not."""
-    return bool(prefix) or not is_coordination_entry(entry)
 
 
 class Mirror:
@@ -59,10 +54,12 @@ class Mirror:
             return self._entries.get(key)
 
     def entries(self, prefix: bytes) -> list[KeyValue]:
-        """Return the entries under a prefix, by key."""
+        """Return the entries of the items under a prefix, by key."""
         self._check()
         with self._lock:
             entries = self._entries.copy()
+            for key in self._skipped:
+                del entries[key]
         return [entries[key] for key in sorted(entries) if key.startswith(prefix)]
 
     def count(self) -> int:
