@@ -150,20 +150,6 @@ def test_key_that_is_sent_to_a_stream_is_new(monkeypatch, capsys):
     assert "created the key" in capsys.readouterr().err
 
 
-def test_watch_names_the_revision_of_a_failed_command(monkeypatch, capsys):
-    runner = MagicMock()
-    runner.wait.return_value = SimpleNamespace(how="exit", failure="exit code 3")
-    monkeypatch.setattr(follow, "Runner", lambda *_, **__: runner)
-    change = SimpleNamespace(removed=False, entry=SimpleNamespace(key=b"k", value=b"v", mod_revision=7))
-    before = signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    try:
-        follow.follow([change], ["cmd"], None)
-        assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
-    finally:
-        signal.signal(signal.SIGTERM, before)
-    assert capsys.readouterr().err == "zraft: cmd for revision 7: exit code 3\n"
-
-
 def test_condition_takes_its_operand_by_its_field():
     assert txn_text.condition('value("k") = "x"') == txn_text.Compare(b"k", "value", "=", b"x")
     assert txn_text.condition('mod("k") > "-1"') == txn_text.Compare(b"k", "version", "<", txn_text.NUMBER_MAX)

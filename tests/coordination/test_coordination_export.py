@@ -9,8 +9,10 @@ import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import closing, contextmanager
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -19,8 +21,10 @@ from tests.etcd.etcd_rig import real_etcd
 from tests.support.sandbox import ZRAFT
 from zraft import Client
 from zraft.cli.kv import transfer
+from zraft.cli.kv.formats import TtlKeys
+from zraft.client.lock_holders import SINGLETON, own_note
 from zraft.client.transactions import Delete, Put
-from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
+from zraft.errors import ConfigError, OutcomeUnknown, Unavailable, ZraftError
 from zraft.machines.kv.commands import CHANGES_MAX, OPERATIONS_MAX
 
 pytestmark = pytest.mark.processes
@@ -144,6 +148,70 @@ def test_what_is_left_out_is_told(app: Cluster, client: Client) -> None:
     assert client.kv.entry("held").lease == 0
     file.write_text('[{"key": "c", "flags": 7, "value": "MQ=="}]')
     assert "left out the flags of 1 key" in app.run("kv", "import", "f", "--format", "consul").stderr
+
+
+def test_keys_keep_their_time_left_and_the_export_writes_nothing(app: Cluster, client: Client) -> None:
+    client.kv.put("day", b"1", ttl_s=86_400)
+    client.kv.put("hour", b"2", ttl_s=3_600)
+    client.kv.put("plain", b"3")
+    with client.once("report", keep_s=600):
+        pass
+    (app.place / "f").write_text(text := app.run("kv", "export").stdout)
+    assert [("deadline_ms" in each, "ttl_ms" in each) for each in json.loads(text)][1:3] == [(True,) * 2, (False,) * 2]
+    assert "ask for the TTL" not in app.run("log", "show", "n1").stdout
+    client.kv.transaction(then=[Delete(b"", prefix=True)])
+    assert "left out 3 keys with a TTL" in app.run("kv", "import", "f", "--ttl-keys", "skip").stderr
+    assert stored(client) == {b"plain": b"3"}
+    assert app.run("kv", "import", "f").stdout == "imported 4 keys (format: zraft)\n"
+    assert client.kv.entry("plain").deadline_ms == 0
+    for key, seconds in {"day": 86_400, "hour": 3_600, "zraft.once.report": 600}.items():
+        assert seconds - 100 < client.kv.time_left(key) < seconds
+
+
+def test_export_asks_for_one_ttl_if_the_status_has_no_time(client: Client, monkeypatch, capsys) -> None:
+    client.kv.put("a", b"", ttl_s=500)
+    revision = client.kv.put("b", b"", ttl_s=900)
+    monkeypatch.setattr(client, "status", lambda: {"n1": None})
+    before_call(monkeypatch, client, "time_left", 2, lambda: client.kv.put("a", b"", ttl_s=5_000))
+    transfer.export(client, b"", None)
+    assert [round(each["ttl_ms"], -5) for each in json.loads(capsys.readouterr().out)] == [500_000, 900_000]
+    transfer.export(client, b"", revision)
+    out, error = capsys.readouterr()
+    assert "ttl_ms" not in out and "needs --ttl-keys" in error
+
+
+@pytest.mark.parametrize(
+    ("options", "keys"),
+    [
+        ({"with_leased": False, "ttl_keys": TtlKeys.KEEP}, [b"old", b"plain"]),
+        ({"with_leased": False, "ttl_keys": TtlKeys.SKIP}, [b"plain"]),
+        ({"with_leased": True}, [b"closed/1f", b"held", b"old", b"plain"]),
+    ],
+)
+def test_file_without_the_time_left_needs_a_choice(client: Client, tmp_path: Path, options: dict, keys: list) -> None:
+    entries = [
+        {"key": "plain", "value": ""},
+        {"key": "old", "value": "", "deadline_ms": 7},
+        {"key": "ended", "value": "", "deadline_ms": 7, "ttl_ms": 0},
+        {"key": "held", "value": "", "lease": "1f"},
+        {"key": "closed/1f", "value": own_note(SINGLETON).decode(), "deadline_ms": 7},
+    ]
+    (file := tmp_path / "f").write_text(json.dumps(entries))
+    with pytest.raises(ConfigError, match="1 key with a TTL.*--ttl-keys keep.*--ttl-keys skip"):
+        transfer.import_file(client, str(file), None, with_leased=False)
+    assert stored(client) == {}
+    transfer.import_file(client, str(file), None, **options)
+    assert [(entry.key, entry.deadline_ms) for entry in client.kv.list()] == [(key, 0) for key in keys]
+
+
+def test_import_does_not_claim_that_nothing_changed_after_a_later_put(client: Client, monkeypatch, tmp_path) -> None:
+    failed, written = Future(), Future()
+    failed.set_exception(Unavailable("no leader"))
+    written.set_result(7)
+    monkeypatch.setattr(client.kv, "submit_put", Mock(side_effect=[failed, written]))
+    (file := tmp_path / "f").write_text(json.dumps([{"key": key, "value": "", "ttl_ms": 9_000} for key in "ab"]))
+    with pytest.raises(OutcomeUnknown, match="first 0 of 2 keys, and perhaps"):
+        transfer.import_file(client, str(file), None, with_leased=False)
 
 
 def test_import_into_a_full_store_says_how_far_it_came(tmp_path: Path) -> None:

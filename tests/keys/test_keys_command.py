@@ -156,3 +156,9 @@ def test_file_stays_only_if_its_key_may_be_registered(
 def test_cluster_without_a_secret_has_no_keys(cluster: KeyedCluster, words: tuple[str, ...]) -> None:
     refused = cluster.run("key", *words, "--config", str(ROOT / "config/cluster.yaml"), code=2)
     assert "security.secret_file" in refused.stderr and not (cluster.place / "a.yaml").exists()
+
+
+def test_key_that_only_reads_a_prefix_exports_the_time_left(cluster: KeyedCluster) -> None:
+    cluster.run("kv", "put", "app/session", "1", "--ttl", "500")
+    done = cluster.run("kv", "export", "app/session", "--config", str(cluster.file("read", b"app/")))
+    assert 400_000 < json.loads(done.stdout)[0]["ttl_ms"] <= 500_000

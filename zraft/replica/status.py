@@ -94,6 +94,7 @@ class StatusReporter(msgspec.Struct):
             election_timeout_ms=int(role.timeout_ms),
             warnings=[shown(each, with_values=with_values) for each in warnings],
             first_index=raft.log.first_index,
+            time_ms=role.time_ms if isinstance(role, Leader) else 0,
             log=log_text.recent_entries(raft.log, log, until, self.options.describers_for(with_values=with_values)),
             members=self.options.addresses.shown(raft.memberships.current),
             former=self.options.addresses.former(raft.memberships.current),

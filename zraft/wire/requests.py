@@ -671,6 +671,8 @@ class Status(msgspec.Struct, frozen=True):
 
     It is also empty for a client key with a prefix, which may not see the output of hooks.
     """
+    time_ms: int = 0
+    """On a leader: the cluster time, by which TTLs end. Not part of ``zraft status --json``."""
 
     @property
     def slowness(self) -> str:

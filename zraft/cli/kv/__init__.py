@@ -15,11 +15,12 @@ import typer
 
 from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common import durations
+from zraft.cli.common.command_words import WrapperCommand
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, lease_number
 from zraft.cli.common.target import client_config, suggesting_stale
 from zraft.cli.kv import txn_text
-from zraft.cli.kv.formats import Format, field, shown
+from zraft.cli.kv.formats import Format, TtlKeys, field, shown
 from zraft.client.client import Client
 from zraft.client.transactions import Delete, end_of_prefix, milliseconds
 from zraft.errors import Compacted, ConfigError, InvalidRequest, NotFound, TooLarge
@@ -232,8 +233,8 @@ def export(
     """Print keys and values for zraft kv import.
 
     All keys that begin with PREFIX, at one revision, as the JSON array of zraft kv list --json with one entry to a
-    line. Bytes that are not UTF-8 are in key_base64 or value_base64. Progress goes to standard error, and --timeout is
-    for each request.
+    line. Bytes that are not UTF-8 are in key_base64 or value_base64. A key with a TTL also has ttl_ms, the time that it
+    has left. Progress goes to standard error, and --timeout is for each request.
 
     Exit code 3: the export is incomplete, and zraft kv import refuses it.
     """
@@ -250,9 +251,11 @@ def import_file(
     named: Annotated[
         Format | None, typer.Option("--format", metavar="FORMAT", help="zraft, etcd or consul; default: as it looks.")
     ] = None,
-    leased: Annotated[
-        bool, typer.Option("--leased", help="Also keys with a lease or TTL; they stay for good.")
-    ] = False,
+    leased: Annotated[bool, typer.Option("--leased", help="Also keys with a lease; they stay for good.")] = False,
+    ttl_keys: Annotated[
+        TtlKeys | None,
+        typer.Option("--ttl-keys", metavar="keep|skip", help="Import keys with a TTL, or leave them out."),
+    ] = None,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
     as_json: AsJson = False,
@@ -263,6 +266,9 @@ def import_file(
     checked before anything is written. Its keys are overwritten, and other keys stay. Progress goes to standard error,
     and --timeout is for each request.
 
+    A key with a TTL gets the time that it had left at the export. If FILE lacks that time, give --ttl-keys. With keep,
+    or with --leased, such a key stays for good.
+
     An import is many transactions. If it stops half-way, it says how far it came, and can be repeated.
 
     Exit codes: 2 FILE is wrong, or 3 the cluster is unavailable, and nothing was written; 4 an outage stopped it; 6 the
@@ -271,7 +277,7 @@ def import_file(
     from zraft.cli.kv import transfer  # noqa: PLC0415 - as above
 
     with _client(config_file, timeout, None) as client:
-        done = transfer.import_file(client, file, named, with_leased=leased)
+        done = transfer.import_file(client, file, named, with_leased=leased, ttl_keys=ttl_keys)
     text = f"imported {transfer.keys_text(done.imported)} (format: {done.format})"
     print(json.dumps(done._asdict()) if as_json else text)
 
@@ -309,7 +315,7 @@ def txn(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
         raise typer.Exit(1)
 
 
-@app.command()
+@app.command(cls=WrapperCommand)
 def watch(
     key: Key,
     *,
@@ -335,11 +341,12 @@ def watch(
     A line has the revision, put or delete, the key and the value.
 
     With CMD, run that for each change instead, one after the other. It gets the value on its standard input, and
-    ZRAFT_CHANGE, ZRAFT_KEY and ZRAFT_REVISION. If it fails, a line says so, and the next change follows.
+    ZRAFT_CHANGE, ZRAFT_KEY and ZRAFT_REVISION. A failed run is retried after 1 to 30 s, until it succeeds or its key
+    changes again. Later changes do not wait for that.
 
-    No change is left out or comes twice, also if nodes fail.
+    No change is left out, and only a retry repeats one, also if nodes fail.
     """
-    from zraft.cli.kv.follow import follow  # noqa: PLC0415 - as above
+    from zraft.cli.kv import follow  # noqa: PLC0415 - as above
 
     if prefix and end is not None:
         raise ConfigError("--prefix and --end both say which keys to watch; give one of them")
@@ -347,12 +354,16 @@ def watch(
         where: dict[str, bytes | None] = {"prefix": _raw(key)}
     else:
         where = {"key": _raw(key), "end": None if end is None else _raw(end)}
-    kinds = {"puts": not no_puts, "deletes": not no_deletes}
+    # A change that is left out still ends the retries for its key, so a command needs them all.
+    kinds = {} if command else {"puts": not no_puts, "deletes": not no_deletes}
     with (
         _client(config_file, timeout, None) as client,
         client.kv.watch(**where, **kinds, start_revision=from_revision or 0) as changes,  # type: ignore[arg-type]
     ):
-        follow(changes, command or (), _change if as_json else None)
+        if command:
+            follow.run_for_each(changes, command, puts=not no_puts, deletes=not no_deletes)
+        else:
+            follow.print_each(changes, _change if as_json else None)
 
 
 @app.command()

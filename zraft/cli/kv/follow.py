@@ -5,24 +5,60 @@ import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
-from typing import Any
+from typing import Any, NamedTuple
 
+from zraft.cli.common.watch_command import RETRY_LOWER_MS, RETRY_UPPER_MS, now_ms
 from zraft.client.watches import Watch
 from zraft.errors import ConfigError
 from zraft.hooks.running.command_runner import Result, Runner
 from zraft.machines.kv.commands import Change, printable, printable_word
 
 
-def follow(watch: Watch, command: Sequence[str], shown: Callable[[Change], dict[str, Any]] | None) -> None:
-    """Print every change until Ctrl-C, one to a line; with `command`, run that for each instead.
+class _Failure(NamedTuple):
+    """A change whose last run has failed."""
+
+    change: Change
+    at_ms: float
+    pause_ms: int
+
+    @property
+    def due_ms(self) -> float:
+        """When the command runs again."""
+        return self.at_ms + self.pause_ms
+
+
+def print_each(watch: Watch, shown: Callable[[Change], dict[str, Any]] | None) -> None:
+    """Print every change until Ctrl-C, one to a line.
 
     `shown` turns a change into an object to print as JSON; None prints text.
     """
-    if command:
-        _run_for_each(watch, command)
-        return
     for change in watch:
         print(line_of(change) if shown is None else json.dumps(shown(change)), flush=True)
+
+
+def run_for_each(watch: Watch, command: Sequence[str], *, puts: bool = True, deletes: bool = True) -> None:
+    """Run the command for each change of the wanted kinds, one run at a time, and retry the runs that fail."""
+    failures: dict[bytes, _Failure] = {}
+    runner = None
+    with ExitStack() as stack:
+        for change in _changes_and_retries(watch, failures):
+            earlier = failures.pop(change.entry.key, None)
+            if not (deletes if change.removed else puts):
+                continue
+            # One runner, with its guard process, serves many runs. It is replaced when it cannot take another.
+            if runner is None or not runner.is_ready:
+                stack.close()
+                runner = stack.enter_context(closing(_runner(command)))
+            result = _run(runner, change)
+            if result.how == "failed":  # The command could not be started at all.
+                raise ConfigError(f"{command[0]}: {result.failure}")
+            if result.failure:
+                pause_ms = RETRY_LOWER_MS
+                if earlier is not None and earlier.change is change:
+                    pause_ms = min(2 * earlier.pause_ms, RETRY_UPPER_MS)
+                failures[change.entry.key] = _Failure(change, now_ms(), pause_ms)
+                run = f"{command[0]} for revision {change.entry.mod_revision}"
+                print(f"zraft: {run}: {result.failure}; retry in {pause_ms / 1_000:g} s", file=sys.stderr, flush=True)
 
 
 def line_of(change: Change) -> str:
@@ -47,21 +83,24 @@ def variables_of(change: Change) -> dict[str, str | bytes]:
     }
 
 
-def _run_for_each(watch: Watch, command: Sequence[str]) -> None:
-    """Run the command for each change, and wait for it: the next one comes after it."""
-    runner = None
-    with ExitStack() as stack:
-        for change in watch:
-            # One runner, with its guard process, serves many runs. It is replaced when it cannot take another.
-            if runner is None or not runner.is_ready:
-                stack.close()
-                runner = stack.enter_context(closing(_runner(command)))
-            result = _run(runner, change)
-            revision = change.entry.mod_revision
-            if result.how == "failed":  # The command could not be started at all.
-                raise ConfigError(f"{command[0]}: {result.failure}")
-            if result.failure:
-                print(f"zraft: {command[0]} for revision {revision}: {result.failure}", file=sys.stderr, flush=True)
+def _changes_and_retries(watch: Watch, failures: dict[bytes, _Failure]) -> Iterator[Change]:
+    """Yield each change, and again those of `failures` when they are due. The caller updates `failures`.
+
+    New changes go first. So that they cannot put a retry off for ever, one that has waited for the longest pause takes
+    turns with them.
+    """
+    while True:
+        failure = min(failures.values(), key=lambda each: each.due_ms, default=None)
+        change = watch.take(None if failure is None else max(0, failure.due_ms - now_ms()) / 1_000)
+        if change is not None:
+            yield change
+            failure = next(iter(failures.values()), None)  # The oldest one.
+            if failure is not None and now_ms() >= failure.at_ms + RETRY_UPPER_MS:
+                yield failure.change
+        elif failure is None or watch.is_closed:
+            return
+        else:
+            yield failure.change
 
 
 def _runner(command: Sequence[str]) -> Runner:

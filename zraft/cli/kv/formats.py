@@ -14,15 +14,16 @@ Each is one JSON document, so a file that was cut off is never valid.
 import base64
 import codecs
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import StrEnum
-from typing import Any, BinaryIO, NamedTuple
+from typing import Annotated, Any, BinaryIO, NamedTuple
 
 import msgspec
 
+from zraft.client.lock_holders import is_closed_singleton
 from zraft.config.schema import Limits
 from zraft.errors import ConfigError
-from zraft.machines.kv.commands import KeyValue, printable, why_invalid
+from zraft.machines.kv.commands import LEASE_S_MAX, KeyValue, printable, why_invalid
 from zraft.named_files import GZIP
 
 _CHUNK_BYTES = 1 << 20
@@ -40,6 +41,13 @@ class Format(StrEnum):
     CONSUL = "consul"
 
 
+class TtlKeys(StrEnum):
+    """What an import does with keys that have a TTL."""
+
+    KEEP = "keep"
+    SKIP = "skip"
+
+
 class Contents(NamedTuple):
     """What a file has to import."""
 
@@ -47,9 +55,11 @@ class Contents(NamedTuple):
     values: dict[bytes, bytes]
     """By their keys, in the order of the file."""
     leased: set[bytes]
-    """The keys that had a lease or a TTL."""
+    """The keys that belonged to a running program: those with a lease, and those of singletons that were closing."""
     flagged: int
     """How many keys had flags of Consul, for which the store has no place."""
+    ttls_ms: Mapping[bytes, int | None] = {}
+    """The keys that had a TTL, each with the time that it had left; None if the file lacks that."""
 
 
 class _Entry(msgspec.Struct, gc=False):
@@ -61,6 +71,7 @@ class _Entry(msgspec.Struct, gc=False):
     value_base64: str | None = None
     lease: int | str = 0
     deadline_ms: int = 0
+    ttl_ms: Annotated[int, msgspec.Meta(ge=0, le=LEASE_S_MAX * 1_000)] | None = None
     flags: int | None = None
 
 
@@ -98,11 +109,17 @@ def field(name: str, raw: bytes) -> dict[str, str]:
         return {f"{name}_base64": base64.b64encode(raw).decode()}
 
 
-def exported(entries: Iterable[KeyValue]) -> Iterator[str]:
-    """Yield the text of an export in pieces: an array with one entry to a line, in ASCII, which any shell passes on."""
+def exported(entries: Iterable[KeyValue], time_ms: Callable[[KeyValue], int | None] = lambda _: None) -> Iterator[str]:
+    """Yield the text of an export in pieces: an array with one entry to a line, in ASCII, which any shell passes on.
+
+    `time_ms` gets each entry with a TTL, and returns the cluster time of the export; None if that is unknown.
+    """
     is_first = True
     for entry in entries:
-        yield ("[\n" if is_first else ",\n") + json.dumps(shown(entry))
+        fields = shown(entry)
+        if entry.deadline_ms and (now_ms := time_ms(entry)) is not None:
+            fields["ttl_ms"] = max(0, entry.deadline_ms - now_ms)
+        yield ("[\n" if is_first else ",\n") + json.dumps(fields)
         is_first = False
     yield "[]\n" if is_first else "\n]\n"
 
@@ -115,6 +132,7 @@ def read(file: BinaryIO, limits: Limits, named: Format | None = None) -> Content
     file_format, entries = _entries(_utf8(file, limits), named)
     values: dict[bytes, bytes] = {}
     leased = set()
+    ttls_ms = {}
     flagged_count = 0
     has_values = False
     for number, raw in enumerate(entries, 1):
@@ -132,15 +150,17 @@ def read(file: BinaryIO, limits: Limits, named: Format | None = None) -> Content
             raise ConfigError(f"{where}: {why}")
         if values.setdefault(key, value) != value:
             raise ConfigError(f"{where}: an earlier entry gives this key another value; remove one of them")
-        if entry.lease or entry.deadline_ms:
+        if entry.lease or (entry.deadline_ms and is_closed_singleton(KeyValue(key, value, 0, 0, 0))):
             leased.add(key)
+        if entry.deadline_ms or entry.ttl_ms is not None:
+            ttls_ms[key] = entry.ttl_ms
         if entry.flags:
             flagged_count += 1
         if entry.value is not None:
             has_values = True
     if file_format is Format.ETCD and named is None and values and not has_values:
         raise ConfigError("no key has a value, as with etcdctl get --keys-only; if all are empty, add --format etcd")
-    return Contents(file_format or Format.ZRAFT, values, leased, flagged_count)
+    return Contents(file_format or Format.ZRAFT, values, leased, flagged_count, ttls_ms)
 
 
 def _utf8(file: BinaryIO, limits: Limits) -> bytearray:

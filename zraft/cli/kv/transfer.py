@@ -5,6 +5,7 @@ import shlex
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
 import msgspec
@@ -12,11 +13,20 @@ import msgspec
 from zraft import named_files
 from zraft.cli.common import streams
 from zraft.cli.kv import formats
-from zraft.cli.kv.formats import Contents, Format
+from zraft.cli.kv.formats import Contents, Format, TtlKeys
 from zraft.client.client import Client
 from zraft.client.transactions import Put, end_of_prefix
 from zraft.config.schema import Limits
-from zraft.errors import Compacted, ConfigError, OutcomeUnknown, SessionExpired, StoreFull, Unavailable, ZraftError
+from zraft.errors import (
+    AccessDenied,
+    Compacted,
+    ConfigError,
+    OutcomeUnknown,
+    SessionExpired,
+    StoreFull,
+    Unavailable,
+    ZraftError,
+)
 from zraft.machines.kv.commands import OPERATIONS_MAX, KeyValue, Range
 from zraft.machines.kv.keyspace import size_of_entry
 
@@ -33,6 +43,44 @@ class Imported(NamedTuple):
     format: Format
     imported: int
     left_out: int
+
+
+class _Write(NamedTuple):
+    """A key to import."""
+
+    key: bytes
+    value: bytes
+    ttl_ms: int
+    """0 for none."""
+
+
+class _ClusterTime:
+    """The cluster time of an export, which is asked for once, at the first key with a TTL."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._time_ms: int | None = None
+        self._has_asked = False
+
+    def __call__(self, entry: KeyValue) -> int | None:
+        if not self._has_asked:
+            self._has_asked = True
+            self._time_ms = self._from_status() or self._from_ttl(entry)
+            if self._time_ms is None:
+                streams.say("note: the leader did not report its time, so the import of this file needs --ttl-keys")
+        return self._time_ms
+
+    def _from_status(self) -> int:
+        """Return the leader's time; 0 if it does not answer, or has a version that does not report it."""
+        return max((status.time_ms for status in self._client.status().values() if status is not None), default=0)
+
+    def _from_ttl(self, entry: KeyValue) -> int | None:
+        """Derive the time from the TTL of a key, at the cost of one write; None if the key has changed."""
+        with suppress(AccessDenied):  # A client key that only reads can still export.
+            left_s = self._client.kv.time_left(entry.key)
+            if left_s is not None and self._client.kv.entry(entry.key) == entry:
+                return entry.deadline_ms - round(left_s * 1_000)
+        return None
 
 
 class _Progress:
@@ -79,7 +127,7 @@ def export(client: Client, prefix: bytes, revision: int | None) -> None:
 
     named_files.make_private()
     try:
-        sys.stdout.writelines(formats.exported(entries()))
+        sys.stdout.writelines(formats.exported(entries(), _ClusterTime(client)))
     except Compacted as error:
         raise Unavailable(
             f"the export is incomplete: revision {query.revision} was compacted meanwhile; run it again, and raise"
@@ -95,28 +143,40 @@ def export(client: Client, prefix: bytes, revision: int | None) -> None:
         streams.say(f"note: no key has the prefix {word}; to write all keys to a file: zraft kv export > {file}")
 
 
-def import_file(client: Client, path: str, named: Format | None, *, with_leased: bool) -> Imported:
+def import_file(
+    client: Client, path: str, named: Format | None, *, with_leased: bool, ttl_keys: TtlKeys | None = None
+) -> Imported:
     """Check the whole file, and then write its keys; ``-`` is standard input."""
     limits = client.limits
     assert limits is not None, "a client with a configuration knows the limits"
     contents = _read(path, limits, named)
-    left_out = set() if with_leased else contents.leased
-    puts = [Put(key, value) for key, value in contents.values.items() if key not in left_out]
-    needed = sum(size_of_entry(key, len(value), 0) for key, value in contents.values.items() if key not in left_out)
+    leased = set() if with_leased else contents.leased
+    ttls_ms = {key: ttl_ms for key, ttl_ms in contents.ttls_ms.items() if key not in leased}
+    if (unknown := [*ttls_ms.values()].count(None)) and ttl_keys is None and not with_leased:
+        raise ConfigError(
+            f"nothing was imported: the file lacks the time left of {keys_text(unknown)} with a TTL; export it again,"
+            " or add --ttl-keys keep to store such keys for good, or --ttl-keys skip to leave them out"
+        )
+    skipped = {key for key, ttl_ms in ttls_ms.items() if ttl_keys is TtlKeys.SKIP or ttl_ms == 0}
+    left_out = leased | skipped
+    writes = [
+        _Write(key, value, ttls_ms.get(key) or 0) for key, value in contents.values.items() if key not in left_out
+    ]
+    needed = sum(size_of_entry(each.key, len(each.value), 0, each.ttl_ms) for each in writes)
     if needed > limits.store_bytes_max:
         raise StoreFull(
             f"these keys need {needed:,} bytes, and the quota is {limits.store_bytes_max:,} (limits.store_bytes_max);"
             " nothing was imported"
         )
-    _write(client, puts)
-    if left_out:
-        streams.say(
-            f"note: left out {keys_text(len(left_out))} with a lease;"
-            " --leased imports such keys, and those with a TTL, to stay for good"
-        )
+    _write(client, writes)
+    if leased:
+        streams.say(f"note: left out {keys_text(len(leased))} with a lease; --leased imports them, to stay for good")
+    if skipped:
+        which = "with a TTL" if ttl_keys is TtlKeys.SKIP else "whose TTL had ended"
+        streams.say(f"note: left out {keys_text(len(skipped))} {which}")
     if contents.flagged:
         streams.say(f"note: left out the flags of {keys_text(contents.flagged)}; zraft has no flags")
-    return Imported(contents.format, len(puts), len(left_out))
+    return Imported(contents.format, len(writes), len(left_out))
 
 
 def _read(argument: str, limits: Limits, named: Format | None) -> Contents:
@@ -133,14 +193,17 @@ def _read(argument: str, limits: Limits, named: Format | None) -> Contents:
     raise ConfigError(f"{named_files.input_name(path)}: nothing was imported: {why}")
 
 
-def _write(client: Client, puts: list[Put]) -> None:
-    """Write one transaction after the other, so that what is written is always the beginning of the file."""
-    progress = _Progress("imported the first", len(puts))
+def _write(client: Client, writes: list[_Write]) -> None:
+    """Write one batch after the other, so that what is confirmed is always the beginning of the file."""
+    progress = _Progress("imported the first", len(writes))
     advice = "the same import can be repeated"
     try:
-        for batch in _batches(puts):
-            client.kv.transaction(then=batch)
-            progress.add(len(batch))
+        for batch in _batches(writes):
+            if any(each.ttl_ms for each in batch):
+                _write_with_ttls(client, batch, progress)
+            else:
+                client.kv.transaction(then=[Put(each.key, each.value) for each in batch])
+                progress.add(len(batch))
     except KeyboardInterrupt:
         streams.say(f"{progress}, and perhaps up to {OPERATIONS_MAX} more; {advice}")
         raise
@@ -154,12 +217,24 @@ def _write(client: Client, puts: list[Put]) -> None:
         raise stopped from error
 
 
-def _batches(puts: list[Put]) -> Iterator[list[Put]]:
-    batch: list[Put] = []
+def _write_with_ttls(client: Client, batch: list[_Write], progress: _Progress) -> None:
+    """Submit a put for each key, since a transaction has only one TTL; raise the first error."""
+    futures = [client.kv.submit_put(key, value, ttl_s=ttl_ms / 1_000 or None) for key, value, ttl_ms in batch]
+    errors = [future.exception() for future in futures]
+    confirmed = next((at for at, error in enumerate(errors) if error is not None), len(errors))
+    progress.add(confirmed)
+    if rest := errors[confirmed:]:
+        if isinstance(rest[0], Unavailable) and not all(isinstance(each, Unavailable) for each in rest):
+            raise OutcomeUnknown(str(rest[0])) from rest[0]  # Later keys may be written.
+        futures[confirmed].result()
+
+
+def _batches(writes: list[_Write]) -> Iterator[list[_Write]]:
+    batch: list[_Write] = []
     size = 0
-    for put in puts:
-        batch.append(put)
-        size += len(put.key) + len(put.value)
+    for write in writes:
+        batch.append(write)
+        size += len(write.key) + len(write.value)
         if len(batch) == OPERATIONS_MAX or size >= BATCH_BYTES:
             yield batch
             batch = []
