@@ -13,7 +13,8 @@ class WrapperCommand(Command):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Pass all words from CMD on to CMD; raise `ConfigError` if some may be meant for zraft."""
         at = self._start_of_command(ctx, args)
-        own, command = args[:at], args[at:]
+        own = args[:at]
+        command = args[at:]
         if command and "--" not in own and not ctx.resilient_parsing:
             if self.is_ambiguous(ctx, own, command):
                 raise self._refusal(ctx, own, command)
