@@ -130,6 +130,11 @@ def test_wrong_file_is_refused_with_the_cause(text: str | bytes, why: str) -> No
         read(text)
 
 
+def test_export_has_the_time_left_and_never_less_than_none() -> None:
+    entries = [KeyValue(b"ended", b"", 2, 2, 1, 0, 900), KeyValue(b"live", b"", 3, 3, 1, 0, 1_500)]
+    assert read("".join(formats.exported(entries, lambda _: 1_000))).ttls_ms == {b"ended": 0, b"live": 500}
+
+
 def test_answer_of_etcd_is_not_taken_for_another_format() -> None:
     with pytest.raises(ConfigError, match="not an array"):
         read(ETCD, Format.ZRAFT)

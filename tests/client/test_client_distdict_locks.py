@@ -2,14 +2,17 @@
 
 import json
 from collections.abc import Callable
+from unittest.mock import Mock
 
 import pytest
 
 from tests.client.fake_cluster import FakeCluster
 from zraft import Client, DistDict
+from zraft.client.kv import KeyValueClient
 from zraft.client.lock_holders import SINGLETON, own_note
+from zraft.client.patterns import dict_items
 from zraft.client.patterns.mirror import Mirror
-from zraft.machines.kv.commands import Change
+from zraft.machines.kv.commands import Change, KeyValue
 from zraft.machines.machine import Applied
 
 pytestmark = pytest.mark.parametrize("cached", [False, True])
@@ -105,6 +108,37 @@ def test_watch_skips_the_keys_of_locks(client: Client, cached: bool, monkeypatch
     changes = (Change(entry, False, None) for entry in client.kv.list())
     monkeypatch.setattr(client.kv, "watch", lambda **_: changes)
     assert [*data.watch()] == [("item", 1)]
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_watch_reads_the_old_locks_once_and_only_for_a_removal(client, cached, is_compacted, monkeypatch) -> None:
+    lease = client.lease(60)
+    lock, item = f"app/a/{lease.number:x}", f"app/b/{lease.number:x}"
+    client.kv.put(lock, own_note(), lease=lease)
+    client.kv.put(item, b"1", lease=lease)
+    data = DistDict(client, "app/", encoding="json", cached=cached)
+    revision = client.kv.put("other", b"")
+    if is_compacted:
+        client.kv.compact(revision)
+    removals = [Change(KeyValue(key.encode(), b"", 0, revision, 0), True, None) for key in (lock, item)]
+    reused = Change(KeyValue(lock.encode(), b"2", revision, revision, 1), False, None)
+    monkeypatch.setattr(client.kv, "watch", lambda **_: iter([*removals, reused, removals[0]]))
+    reads = Mock(wraps=KeyValueClient)
+    monkeypatch.setattr(dict_items, "KeyValueClient", reads)
+    changes = data.watch()
+    assert not reads.called
+    expected = [(lock[4:], data.MISSING), (item[4:], data.MISSING), (lock[4:], 2), (lock[4:], data.MISSING)]
+    assert ([*changes], reads.call_count) == ((expected, 3) if is_compacted else (expected[1:], 1))
+
+
+def test_watch_shows_the_removal_of_an_item_that_has_replaced_a_lock(client, cached, monkeypatch) -> None:
+    changes = [
+        Change(KeyValue(b"app/1f", own_note(), 2, 2, 1, 0x1F), False, None),
+        Change(KeyValue(b"app/1f", b"7", 2, 3, 2), False, None),
+        Change(KeyValue(b"app/1f", b"", 0, 4, 0), True, None),
+    ]
+    monkeypatch.setattr(client.kv, "watch", lambda **_: iter(changes))
+    assert [*DistDict(client, "app/", encoding="json", cached=cached).watch()] == [("1f", 7), ("1f", DistDict.MISSING)]
 
 
 def test_value_that_names_a_process_stays_an_item(client: Client, cached: bool) -> None:

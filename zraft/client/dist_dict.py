@@ -11,7 +11,6 @@ import time
 import weakref
 from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, MappingView, MutableMapping, ValuesView
 from contextlib import suppress
-from functools import partial
 from itertools import groupby
 from pathlib import Path
 from types import TracebackType
@@ -22,12 +21,12 @@ from zraft.client.calls.operations import described
 from zraft.client.client import Client
 from zraft.client.encodings import ENCODINGS
 from zraft.client.kv import checked_amount
-from zraft.client.patterns.dict_items import is_item, skipped_keys
+from zraft.client.patterns.dict_items import SkippedKeys, is_item, items_among
 from zraft.client.patterns.mirror import Mirror
 from zraft.client.transactions import Compare, Delete, Put, raw, span
 from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable
-from zraft.machines.kv.commands import COUNTS, KEY_BYTES_HIGHEST, KeyValue, Range, Removed
+from zraft.machines.kv.commands import COUNTS, KEY_BYTES_HIGHEST, Change, KeyValue, Range, Removed
 from zraft.system.clock import monotonic
 
 if TYPE_CHECKING:
@@ -181,7 +180,7 @@ class DistDict(MutableMapping[str, Any]):
         dict answers from memory, unless its cache has not yet caught up with its own last request to the cluster.
         """
         entries = self._kv.list(self._prefix) if self._mirror is None else self._mirror.consistent_entries()
-        items = [entry for entry in entries if is_item(self._prefix, entry)]
+        items = items_among(self._prefix, entries)
         return dict(zip(self._keys(items), map(self._encoding.value_of, items), strict=True))
 
     def setdefault(self, key: str, default: Any = None) -> Any:
@@ -355,18 +354,15 @@ class DistDict(MutableMapping[str, Any]):
         The value is `MISSING` if the key was removed. With `initial`, the existing items come first. Close the iterator
         when done, or use it in a ``with`` statement.
         """
-        name = None if key is None else self._full_key(key)
-        # The removal of a key does not show whether that was a lock's. Its previous entry does, but doubles the size of
-        # each change. So a dict with a prefix finds the locks that exist at the start, and the watch sees the others.
-        skipped: set[bytes] = set()
-        first = 0
-        if self._prefix and not initial:
-            start, end = span(name or self._prefix, None, prefix=name is None)
-            skipped, revision = skipped_keys(self._client._caller, self._prefix, start, end)
-            first = revision + 1
-        begin = partial(self._kv.watch, initial=initial, start_revision=first, previous=not self._prefix)
-        changes = begin(prefix=self._prefix) if name is None else begin(name)
-        return DictWatch(changes, self._key, self._encoding.value_of, partial(is_item, self._prefix), skipped)
+        previous = not self._prefix  # In the whole store, that costs less than a search for the keys of locks.
+        if key is None:
+            changes = self._kv.watch(prefix=self._prefix, initial=initial, previous=previous)
+            keys = Range(*span(self._prefix, None, prefix=True))
+        else:
+            changes = self._kv.watch(self._full_key(key), initial=initial, previous=previous)
+            keys = Range(raw(self._full_key(key)))
+        skipped = SkippedKeys(self._client._caller, self._prefix, None if initial or previous else keys)
+        return DictWatch(changes, self._key, self._encoding.value_of, skipped.is_of_item)
 
     def close(self) -> None:
         """End the cache, and close the client if it was created for this dict."""
@@ -451,10 +447,7 @@ class DistDict(MutableMapping[str, Any]):
     def _entries(self, prefix: str) -> list[tuple[str, KeyValue]]:
         """Return the keys without the prefix of the dict, each with its entry, in the order of the keys."""
         name = raw(self._full_key(prefix))
-        if self._mirror is None:
-            items = [entry for entry in self._kv.list(name) if is_item(self._prefix, entry)]
-        else:
-            items = self._mirror.entries(name)
+        items = items_among(self._prefix, self._kv.list(name)) if self._mirror is None else self._mirror.entries(name)
         return list(zip(self._keys(items), items, strict=True))
 
     def _attempts(self) -> Iterator[None]:
@@ -473,14 +466,11 @@ class DictWatch:
         changes: "Watch",
         key: Callable[[KeyValue], str],
         value: Callable[[KeyValue], Any],
-        shows: Callable[[KeyValue], bool] = lambda _: True,
-        skipped: Iterable[bytes] = (),
+        shows: Callable[[Change], bool] = lambda _: True,
     ) -> None:
         self._changes = changes
         self._shows = shows
-        """Returns whether an entry is an item of the dict, and not for example the key of a lock."""
-        self._skipped = set(skipped)
-        """The keys that are known to exist and to be no items."""
+        """Returns whether a change is of an item of the dict, and not for example of the key of a lock."""
         self._key = key
         self._value = value
 
@@ -490,16 +480,8 @@ class DictWatch:
     def __next__(self) -> tuple[str, Any]:
         while True:
             change = next(self._changes)
-            entry = change.entry
-            was_skipped = entry.key in self._skipped
-            if was_skipped:
-                self._skipped.remove(entry.key)
-            if not change.removed:
-                if self._shows(entry):
-                    return self._key(entry), self._value(entry)
-                self._skipped.add(entry.key)
-            elif not was_skipped and (change.previous is None or self._shows(change.previous)):
-                return self._key(entry), MISSING
+            if self._shows(change):
+                return self._key(change.entry), MISSING if change.removed else self._value(change.entry)
 
     def close(self) -> None:
         """Stop watching."""
