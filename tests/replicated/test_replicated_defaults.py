@@ -11,6 +11,7 @@ import zraft
 from tests.replicated.changing import Changing
 from zraft.errors import InvalidRequest, UnfitMachine
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.replicated.offer import Offer
 
 pytestmark = pytest.mark.medium
 
@@ -90,6 +91,20 @@ def shop(tmp_path):
     sys.path.append(str(tmp_path))
     yield load
     sys.path.remove(str(tmp_path))
+
+
+@pytest.fixture
+def founded(monkeypatch):
+    """Give a function that starts a cluster as zraft 0.21 did, which enabled a class whatever its defaults."""
+
+    def found(*kinds):
+        with monkeypatch.context() as patch:
+            patch.setattr(Offer, "refused_defaults", lambda *_: [])
+            cluster = Changing(*kinds)
+            cluster.run(1_000)
+        return cluster
+
+    return found
 
 
 def named(kind):
@@ -180,7 +195,7 @@ def test_class_within_a_function_is_searched():
 
 @pytest.mark.parametrize("style", STYLES)
 def test_factory_is_named_only_if_a_command_leaves_the_field_to_it(shop, style):
-    with pytest.warns(UserWarning, match="Order.mark .*the command add may use it.*as an argument"):
+    with pytest.raises(UnfitMachine, match="Order.mark .*the command add uses it.*as an argument"):
         zraft.testing.machine(shop(style=style, made="Order(title='a')"))
     assert not named(shop(style=style, made="order" if style == "model" else "Order('a', 1)"))
 
@@ -217,6 +232,74 @@ def test_warning_agrees_with_two_runs_of_the_command(shop, made):
     module = sys.modules[kind.__module__]
     arguments = module.Order(title="a"), module.New(title="b")
     assert ("Order.mark" in named(kind)) == (kind().add(*arguments) != kind().add(*arguments))
+
+
+@pytest.mark.parametrize(
+    ("made", "is_clear"),
+    [
+        ("Order(title='a')", True),
+        ("Order.of('a')", True),
+        ("self.helper()", True),
+        ("Order(title='a', mark=1)", False),
+        ("Order(**new.model_dump())", False),
+        ("Order.model_validate({'title': 'a'})", False),
+        ("new.stored()", False),
+        ("build().model_copy(update={'mark': 1})", False),
+        ("marked(build())", False),
+    ],
+)
+def test_default_is_refused_only_if_the_source_clearly_shows_its_use(shop, made, is_clear):
+    kind = shop(made=made, more="def marked(order):\n    order.mark = 1\n    return order")
+    assert [each.name for each in Offer(kind).refused_defaults(None)] == ["Order.mark"] * is_clear
+
+
+@pytest.mark.parametrize(
+    ("style", "more"),
+    [
+        ("dataclass", "    def __post_init__(self):\n        self.mark = 1"),
+        ("dataclass", "    def __init__(self, title):\n        vars(self).update(title=title, mark=1)"),
+        (
+            "model",
+            "    fill = __import__('pydantic').model_validator(mode='before')(lambda given: given | {'mark': 1})",
+        ),
+    ],
+)
+def test_default_that_the_record_may_replace_is_not_refused(shop, style, more):
+    kind = shop(style=style, made="build()", field=f"mark: Any = {STYLES[style][1]}\n{more}")
+    assert not Offer(kind).refused_defaults(None)
+
+
+def test_varying_default_of_an_argument_is_refused(shop):
+    with pytest.raises(UnfitMachine, match="the argument tag of add .*the command add uses it"):
+        zraft.testing.machine(shop("None", tag="new_id()"))
+
+
+def test_new_class_is_not_enabled_until_its_default_is_fixed(shop):
+    cluster = Changing(*[kind := shop(made="build()")] * 3)
+    with pytest.raises(InvalidRequest, match="Order.mark .*the command add uses it"):
+        cluster.do(kind, "add", {"title": "a"})
+    assert not cluster.led().machines.own.enabled and "is not enabled" in " ".join(cluster.warnings())
+    cluster.change(fixed := shop(), *cluster.ids)
+    assert cluster.do(fixed, "add", {"title": "a"})
+
+
+def test_new_field_is_refused_but_nodes_start_and_other_commands_work(shop):
+    other = "@zraft.command\n    def count(self) -> int: return len(self.orders)"
+    cluster = Changing(old := shop(field="pass", made="build()", state=other))
+    cluster.do(old, "add", {"title": "a"})
+    cluster.change(new := shop("stamp()", made="build()", state=other), "n1")
+    with pytest.raises(InvalidRequest, match="Order.mark .*the command add uses it"):
+        cluster.do(old, "add", {"title": "b"})
+    assert cluster.do(new, "count") == 1
+    cluster.change(old, "n1")
+    assert len(cluster.do(old, "add", {"title": "c"})) == 2
+
+
+def test_class_that_the_cluster_has_already_only_warns(shop, founded):
+    cluster = founded(*[kind := shop(made="build()")] * 3)
+    cluster.change(shop(made="build()", state="more: int = 0"), *cluster.ids)
+    assert "the field more" in cluster.led().machines.own.enabled["own"].names
+    assert cluster.do(kind, "add", {"title": "a"}) and "Order.mark" in cluster.warnings()[-1]
 
 
 def test_class_loads_although_the_search_fails(shop):
@@ -276,10 +359,9 @@ def test_default_that_was_recorded_only_in_part_is_not_asked_for(shop):
 
 
 @pytest.mark.parametrize("was_unused", [False, True])
-def test_default_from_the_import_that_a_command_has_used_must_stay(shop, was_unused):
+def test_default_from_the_import_that_a_command_has_used_must_stay(shop, founded, was_unused):
     kind = shop("stamp()", made="build()")
-    cluster = Changing(shop("stamp()") if was_unused else kind)
-    cluster.run(1_000)
+    cluster = founded(shop("stamp()") if was_unused else kind)
     cluster.change(kind, "n1")
     first = cluster.do(kind, "add", {"title": "a"})[0].mark
     with pytest.raises(UnfitMachine, match=re.escape(f'{first}"; write this value')):
@@ -289,9 +371,8 @@ def test_default_from_the_import_that_a_command_has_used_must_stay(shop, was_unu
 
 
 @pytest.mark.parametrize(("default", "nodes"), [("secrets.token_hex()", 1), ("SecretStr(stamp())", 1), ("stamp()", 3)])
-def test_default_that_cannot_be_put_back_is_not_recorded(shop, default, nodes):
-    cluster = Changing(*(shop(default, made="build()") for _ in range(nodes)))
-    cluster.run(1_000)
+def test_default_that_cannot_be_put_back_is_not_recorded(shop, founded, default, nodes):
+    cluster = founded(*(shop(default, made="build()") for _ in range(nodes)))
     cluster.change(fixed := shop("None", made="build()"), *cluster.ids)
     assert cluster.do(fixed, "add", {"title": "a"})[0].mark is None
 

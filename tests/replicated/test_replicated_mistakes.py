@@ -60,7 +60,7 @@ class Payment(pydantic.BaseModel):
 
 class Till(zraft.Replicated):
     @zraft.command
-    def pay(self, amount: pydantic.PositiveInt, notes: list[Annotated[str, pydantic.Field(max_length=9)]] | None):
+    def pay(self, amount: pydantic.PositiveInt, notes: list[Annotated[str, pydantic.AfterValidator(str)]] | None):
         pass
 
     @zraft.command
@@ -68,9 +68,9 @@ class Till(zraft.Replicated):
         pass
 
 
-def test_pydantic_constraint_outside_a_model_is_a_warning():
+def test_pydantic_validator_outside_a_model_is_a_warning():
     _, (warning,) = load(Till)
-    assert "does not check the pydantic constraints of pay(amount), pay(notes); move" in warning
+    assert "does not run all of pydantic's checks of pay(notes); move" in warning
 
 
 class Costly(Tags):

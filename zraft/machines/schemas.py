@@ -21,10 +21,19 @@ URLS = "the codec as of zraft 0.13"
 
 It contains `AS`, so `missing_from` never asks for it, and a leader of zraft 0.12 reports no change of the class.
 """
+CHECKS = "the checks of arguments of zraft 0.22"
+"""The name that a leader enables together with any limits. No node offers it, and `missing_from` never asks for it.
+
+zraft 0.21 does ask for it, and so refuses a log in which it would apply the calls that the limits have refused.
+"""
+LIMITS_OF = "the limits of "
+"""Begins the name that has a command's limits, after the command and `AS`. Enabling it replaces the previous limits."""
 AS = " as "
 """In a `Schema`, joins the name of a field or argument and a kind of value that it takes."""
 AS_ANYTHING = f"{AS}anything"
 """In a `Schema`, follows the name of a field or argument that has `Any` in its annotation."""
+AS_KEPT = f"{AS}kept without an annotation"
+"""In a `Schema`, follows a record class that keeps its class under `Any`. No node needs it in order to start."""
 AS_DEFAULT = f"{AS}optional with"
 """In a `Schema`, joins the name of a field or argument and its default."""
 AS_FIELDS = f"{AS_DEFAULT} the fields "
@@ -59,7 +68,7 @@ def missing_from(own: Schema, other: Schema) -> list[str]:
         """Return whether a name that `own` lacks must be reported."""
         owner, separator, kind = name.partition(AS)
         if not separator:  # It names a whole part, such as a command or a field.
-            return True
+            return name != CHECKS
         if owner not in names:  # If a whole field is missing, it is reported without its kinds.
             return False
         if AS_DEFAULT not in name:  # If `own` has a wider kind, `narrowing` decides by the `annotations`.

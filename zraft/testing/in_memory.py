@@ -16,7 +16,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
-from zraft.errors import InvalidRequest, MachineFailed, StoreFull, WrongArgument, ZraftError
+from zraft.errors import InvalidRequest, MachineFailed, StoreFull, UnfitMachine, WrongArgument, ZraftError
 from zraft.machines.machine import Applied
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.answers import is_exception
@@ -51,7 +51,7 @@ def machine(kind: type[Machine]) -> Machine:
     Raises
     ------
     ConfigError
-        A node would not load the class.
+        A new cluster would refuse the class, for example because a command uses a default that varies.
     """
     # The target says which machine a proxy calls, and through which caller. There is no client, so a `_Node` is the
     # caller.
@@ -77,6 +77,8 @@ class _Node:
         self._adapter = Adapter(kind)
         self._adapter.refuses_doubts = True  # State that a restart may change is an error here, not only a warning.
         check_additions(name, self._adapter, Schema())
+        if refused := self._adapter.offer.refused_defaults(None):
+            raise UnfitMachine(*(f"the machine {name} {each.refusal}" for each in refused))
         for text in self._adapter.offer.warnings:
             warnings.warn(f"the machine {name} {text}", stacklevel=3)
         self._at = Applied(1, 1, 0, 1, _NODE, Membership((_NODE,)), FEATURE_LEVEL, version=kind.version)

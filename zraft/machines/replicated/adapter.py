@@ -14,6 +14,7 @@ Terms:
 * A *graph* is the exact codec's format since zraft 0.12, in which a large shared object is written only once.
 * A *shape* is a compiled annotation. A *root* is a top-level value to encode, with its name and its shape.
 * A *record* is a Struct, dataclass or model. It is *flattened* if it is stored as a dict, for lack of an annotation.
+  It is *kept* if the state has it under `Any`, and the machine's module has its class on all nodes.
 * A *doubt* is an iterator, function or cache, of which the codec cannot tell whether it round-trips.
 """
 
@@ -30,11 +31,11 @@ from zoneinfo import ZoneInfoNotFoundError
 
 import msgspec
 
-from zraft.errors import InvalidRequest, WrongArgument
+from zraft.errors import InvalidRequest, UnfitMachine, WrongArgument
 from zraft.machines.failures import MissingZone
 from zraft.machines.machine import Applied, schema_not_enabled
 from zraft.machines.old_data import legacy
-from zraft.machines.replicated import snapshots
+from zraft.machines.replicated import limits, snapshots
 from zraft.machines.replicated.annotations import PLAIN, copy_defaults, reset
 from zraft.machines.replicated.answers import Form, require_subclasses
 from zraft.machines.replicated.base import AT, Replicated
@@ -44,10 +45,11 @@ from zraft.machines.replicated.codec.convert import Converter
 from zraft.machines.replicated.codec.doubts import CACHE, is_frozen
 from zraft.machines.replicated.codec.reader import read
 from zraft.machines.replicated.codec.scalars import missing_zones, zone_keys
-from zraft.machines.replicated.codec.shapes import shape_of
+from zraft.machines.replicated.codec.shapes import Record, shape_of
 from zraft.machines.replicated.codec.sharing import long_texts, require_size, size_of
-from zraft.machines.replicated.codec.table import Refused, Rules, encode
+from zraft.machines.replicated.codec.table import Refused, Rules, Table, encode
 from zraft.machines.replicated.codec.writer import Writer
+from zraft.machines.replicated.default_dicts import DefaultDicts, forget_read_keys
 from zraft.machines.replicated.flat_warning import DOUBTED, PLACES_MAX, FlatWarning, described
 from zraft.machines.replicated.interface import (
     EXACT_CODEC,
@@ -57,7 +59,7 @@ from zraft.machines.replicated.interface import (
     decode_request,
     interface_of,
 )
-from zraft.machines.replicated.names import command_name, error_name, record_name
+from zraft.machines.replicated.names import command_name, error_name, kept_name, limits_in, record_name
 from zraft.machines.replicated.offer import Offer
 from zraft.machines.replicated.query_time import QueryPlace
 from zraft.machines.schemas import EXACT, GRAPHS, MASK, URLS
@@ -112,6 +114,9 @@ class Adapter:
         self.schema = self.offer.schema
         self._kind = kind
         self._shape = shape_of(kind)
+        self._default_dicts = DefaultDicts(self.offer.records)
+        self._is_compared = False
+        """Whether this is a copy from `as_compared`."""
         # Old data: reads and writes the state below feature level 6.
         self._legacy = legacy.Snapshots(kind, self.offer.annotated)
         self.flat_warning = FlatWarning()
@@ -177,9 +182,12 @@ class Adapter:
         if method.since > self._version:
             raise schema_not_enabled(f"version {method.since}")
         reads_before = QueryPlace.time_reads[0]  # A counter of the reads of ``self.at.time_ms``.
+        mappings = self._default_dicts.of(self.state)
+        sizes = list(map(len, mappings))
         try:
             return self._call(method, request, request.codec)
         finally:
+            forget_read_keys(mappings, sizes)
             self.has_read_time = QueryPlace.time_reads[0] != reads_before and not request.is_watched
 
     def stand_at(self, at: Applied) -> None:
@@ -198,6 +206,8 @@ class Adapter:
             arguments = method.decode_legacy(request.arguments)
         else:
             arguments = self._exact_arguments(method, request)
+        if enabled := self._limits.get(method.name):
+            method.check(arguments, enabled)
         try:
             result = method.function(self.state, **arguments)
         except MemoryError:
@@ -253,6 +263,12 @@ class Adapter:
                 if zones := _missing_zones(self._request(command)):
                     return zones[0]
         return ""
+
+    def methods_of(self, commands: list[bytes]) -> Iterator[str]:
+        """Yield the name of the method that each command calls."""
+        for command in commands:
+            with suppress(InvalidRequest):  # All nodes refuse that command.
+                yield self._request(command).method
 
     def _exact_arguments(self, method: Method, request: Request) -> dict[str, Any]:
         """Decode the arguments in the exact codec, and note warnings about those that did not round-trip."""
@@ -360,25 +376,46 @@ class Adapter:
     @_without_collector()
     def _written(self) -> tuple[bytes, bytes]:
         """Return the header and the body of a snapshot in the exact codec."""
-        roots = [(self._kind.__name__, self.state, self._shape)]
-        table, writer = checked.write(
-            roots,
-            left_out=self._left_out,
-            always_compares=True,
-            rules=Rules(has_urls=URLS in self._names) if self._has_graphs else _OLD_SNAPSHOT_RULES,
-        )
+        table, writer = self._table()
         require_subclasses(writer.records, self._names)
         if writer.doubts and self.refuses_doubts:
             raise Refused(self._kind.__name__, DOUBTED.format(described(writer.doubts)))
         head = snapshots.Head(
             table.links, described(writer.flattened), self.awaits_migration, described(_doubts(writer))
         )
-        self._note_warnings(head)
+        self.doubt_warning.note_state(head.doubted)
+        # A digest also flattens the records that a snapshot keeps, which is no reason to warn.
+        lost = {path: kind for path, kind in writer.flattened.items() if not (self._is_compared and kind in self._kept)}
+        if lost or not writer.flattened:
+            self.flat_warning.note_state(described(lost))
         return snapshots.written(head, table, is_current=self._has_graphs)
 
-    def _note_warnings(self, head: snapshots.Head) -> None:
-        self.flat_warning.note_state(head.flattened)
-        self.doubt_warning.note_state(head.doubted)
+    def _table(self) -> tuple[Table, Writer]:
+        """Encode the state with its kept records, or else with all records under `Any` flattened.
+
+        Flattening drops the attributes that are no fields, so it may succeed where keeping is refused.
+
+        A digest tries flattening first. An older snapshot has given some nodes dicts where the others still have
+        records, and that must not count as a divergence once the class is kept.
+        """
+        if not self._kept:
+            return self._table_with({})
+        first, second = ({}, self._kept) if self._is_compared else (self._kept, {})
+        try:
+            return self._table_with(first)
+        except Refused:
+            with suppress(Refused):  # The first refusal is reported.
+                return self._table_with(second)
+            raise
+
+    def _table_with(self, kept: dict[type, Record]) -> tuple[Table, Writer]:
+        return checked.write(
+            [(self._kind.__name__, self.state, self._shape)],
+            left_out=self._left_out,
+            always_compares=True,
+            rules=Rules(has_urls=URLS in self._names) if self._has_graphs else _OLD_SNAPSHOT_RULES,
+            kept=kept,
+        )
 
     @_without_collector()
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -389,13 +426,17 @@ class Adapter:
             self.awaits_migration = False
             return
         head, table = snapshots.parts_of(data)
-        (self.state,) = read(table, [(self._kind.__name__, self._shape)])
+        orphans: dict[str, str] = {}
+        roots = [(self._kind.__name__, self._shape)]
+        (self.state,) = read(table, roots, kept=self.offer.kept, note_orphan=orphans.setdefault)
         self.awaits_migration = head.awaits_migration
-        self._note_warnings(head)
+        self.flat_warning.note_state(described(orphans) or head.flattened)
+        self.doubt_warning.note_state(head.doubted)
 
     def as_compared(self) -> "Adapter":
         """Return a shallow copy whose snapshot gives the state digest. Before a migration, it has the legacy codec."""
         compared = copy(self)
+        compared._is_compared = True
         compared.is_exact = self.is_exact and not self.awaits_migration
         return compared
 
@@ -431,6 +472,15 @@ class Adapter:
         self._commands = {each.name: each for each in self.interface.commands if command_name(each.name) in self._names}
         self._left_out = {(record, field.name) for record, field in self.offer.new_fields(schema)}
         """The fields that are not enabled yet, each as its record class and its name."""
+        self._kept = {each.kind: each for title, each in self.offer.kept.items() if kept_name(title) in self._names}
+        self._limits = {name: limits.decoded(text) for name, text in limits_in(self._names).items()}
+        """The limits of each method's arguments. Nodes need not agree on those of a query."""
+        if URLS in self.schema.extras:  # This node has pydantic.
+            self._limits |= {each.name: each.limits for each in self.interface.methods.values() if not each.is_command}
+        elif any(self._limits.values()):
+            raise UnfitMachine(
+                f"the log of {self._kind.__name__} needs pydantic for its limits; install it on this node"
+            )
 
 
 @cache

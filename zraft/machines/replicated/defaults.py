@@ -7,7 +7,7 @@ optional with the default 0``.
 """
 
 import sys
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from hashlib import sha256
 from math import isfinite
@@ -49,6 +49,14 @@ def varies(field: types.Field) -> bool:
 def is_varying(field: types.Field) -> bool:
     """Return whether a schema counts the factory of a field as varying. Unlike `varies`, this never raises."""
     return _kind_of(field) == AS_VARYING
+
+
+def is_defaultdict(field: types.Field) -> bool:
+    """Return whether the default of a field is a defaultdict, whatever its annotation."""
+    try:
+        return type(default_of(field)) is defaultdict
+    except Exception:  # noqa: BLE001 - a factory that works only in the caller's program
+        return False
 
 
 def names_of(name: str, field: types.Field) -> Iterator[str]:

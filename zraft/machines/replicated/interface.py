@@ -24,7 +24,7 @@ from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
 from zraft.machines.old_data import legacy
-from zraft.machines.replicated import models
+from zraft.machines.replicated import limits, models
 from zraft.machines.replicated.annotations import PLAIN, UNSTORABLE, Records, has_class, is_default, records_in
 from zraft.machines.replicated.answers import Errors, Form, Raised, decode_graph, rebuilt
 from zraft.machines.replicated.base import Replicated
@@ -130,6 +130,11 @@ class Method:
         # Old data: logs hold requests in the legacy codec.
         self._decode_arguments = legacy.decoder(arguments)
         self.decode_result = legacy.decoder(self.result_annotation)
+
+        readers = {each.name: limits.Reader(self.annotations[each.name], each.default) for each in parameters}
+        self.limits = {name: each.members for name, each in readers.items() if each.members}
+        """The limits of pydantic on the arguments, as this class has them."""
+        self.unchecked = [name for name, each in readers.items() if not each.is_complete]
 
         # Which shortcuts `encode` may take.
         self._fits_msgspec = fits_msgspec(arguments)
@@ -277,6 +282,13 @@ class Method:
             raise self._wrong(str(error)) from None
         return self._converted(dict(zip(exact.names, values, strict=True)), Converter())
 
+    def check(self, arguments: dict[str, Any], enabled: limits.Limits) -> None:
+        """Raise `WrongArgument` if decoded arguments violate the limits."""
+        for name, members in enabled.items():
+            if name in arguments and (why := limits.violation(arguments[name], members, name)):
+                # Unlike `_wrong`, this lists no parameters: a replay must give the same text after the class has more.
+                raise WrongArgument(f"wrong call of {self.name}: {why}")
+
     def _wrong(self, why: str) -> WrongArgument:
         return WrongArgument(f"wrong call of {self.name}({', '.join(self.annotations)}): {why}")
 
@@ -396,14 +408,9 @@ class Interface:
         return [each for each in self.methods.values() if each.is_command]
 
     @property
-    def ignored_constraints(self) -> list[str]:
-        """The arguments with pydantic constraints that nothing checks, each as ``method(argument)``."""
-        return [
-            f"{method.name}({name})"
-            for method in self.methods.values()
-            for name, annotation in method.annotations.items()
-            if models.has_constraints(annotation)
-        ]
+    def unchecked_arguments(self) -> list[str]:
+        """The arguments with validators of pydantic that do not run, each as ``method(argument)``."""
+        return [f"{method.name}({name})" for method in self.methods.values() for name in method.unchecked]
 
 
 @functools.cache

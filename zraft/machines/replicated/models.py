@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Iterator
 from copy import deepcopy
 from functools import cache, partial
-from typing import Any, Optional, get_args
+from typing import Any, Optional
 
 import msgspec
 from msgspec import inspect as types
@@ -35,7 +35,6 @@ NO_TABLE = (
     "a table of SQLModel belongs to a database session; use a model without table=True, such as its base class,"
     " and convert with model_validate"
 )
-_CONSTRAINT_MODULES = ("annotated_types", "pydantic.types", "pydantic.functional_validators")
 
 
 def is_model(kind: Any) -> bool:
@@ -154,12 +153,10 @@ def _field_validator(kind: Any, name: str) -> Any:
     return core.SchemaValidator(core.core_schema.definitions_schema(inner, [*definitions.values()]), config)
 
 
-def has_constraints(annotation: Any) -> bool:
-    """Return whether an annotation has pydantic constraints or validators outside of models, as `PositiveInt` has."""
-    if type(annotation).__name__ == "FieldInfo":
-        return bool(annotation.metadata)
-    is_constraint = type(annotation).__module__ in _CONSTRAINT_MODULES and not isinstance(annotation, type)
-    return is_constraint or any(map(has_constraints, get_args(annotation)))
+def prepares_input(kind: Any) -> bool:
+    """Return whether a class has a validator of pydantic that may add fields to its input."""
+    validators = kind.__pydantic_decorators__.model_validators.values() if validates(kind) else ()
+    return any(each.info.mode != "after" for each in validators)
 
 
 def aliases(kind: Any) -> dict[str, str]:

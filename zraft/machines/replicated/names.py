@@ -1,12 +1,14 @@
 """The words by which a `Schema` names the parts of a class. They are replicated, and must never change."""
 
 from collections import Counter
+from collections.abc import Iterable
 
 from msgspec import inspect as types
 
 from zraft.machines.replicated.annotations import Records
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.type_info import inner_types
+from zraft.machines.schemas import AS, AS_KEPT, LIMITS_OF
 
 
 def command_name(method: str) -> str:
@@ -38,6 +40,22 @@ def field_name(record: type, field: types.Field) -> str:
 def record_name(title: str) -> str:
     """Return the name under which a schema lists a record itself, which may have no field. It looks like a field's."""
     return f"{title}.__class__"
+
+
+def kept_name(title: str) -> str:
+    """Return the name under which a schema lists a record class that is kept under `Any`."""
+    return f"the class {title}{AS_KEPT}"
+
+
+def limits_name(method: str, limits: str) -> str:
+    """Return the name under which a schema lists the limits of a command's arguments, given in JSON."""
+    return f"{LIMITS_OF}{method}{AS}{limits}"
+
+
+def limits_in(names: Iterable[str]) -> dict[str, str]:
+    """Return the JSON of each `limits_name` among the names of a schema, by command."""
+    parts = (name.removeprefix(LIMITS_OF).partition(AS) for name in names if name.startswith(LIMITS_OF))
+    return {method: limits for method, _, limits in parts}
 
 
 def titles_of_namesakes(records: Records) -> dict[type, str]:

@@ -22,17 +22,20 @@ from zraft.machines.replicated.answers import annotations_in
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.family import subclasses_of
 from zraft.machines.replicated.interface import interface_of
+from zraft.machines.replicated.kept import kept_records
 from zraft.machines.replicated.names import (
     argument_name,
     command_name,
     error_name,
     field_name,
+    kept_name,
+    limits_name,
     record_name,
     subclass_name,
 )
 from zraft.machines.replicated.reading import parameters_of
 from zraft.machines.replicated.type_info import is_collection, parts_of, type_info, usable_info
-from zraft.machines.replicated.unsteady import Search
+from zraft.machines.replicated.unsteady import Finding, Search
 from zraft.machines.schemas import AS, AS_ANYTHING, AS_VARYING, EXACT, GRAPHS, URLS, is_partial, missing_from
 from zraft.raft.types import Schema
 
@@ -68,6 +71,8 @@ class Offer:
         }
         self.records: Records = {**other_records, **self.annotated}
         """All record classes: those in `annotated` and in exceptions, their subclasses, and the records within."""
+        self.kept = kept_records(kind, self.records)
+        """The record classes that keep their class under `Any`, by the name that a snapshot has for each."""
 
         # `Schema.names`: the commands, the errors, and the fields and arguments of the annotated records.
         slots = _fields_of(self.annotated) | dict(self._arguments())
@@ -121,10 +126,13 @@ class Offer:
                 yield from facts
 
     def _extras(self) -> Iterator[str]:
-        """Yield the names for `Schema.extras`: the newer codecs, the records themselves, namesakes, and defaults."""
+        """Yield the names for `Schema.extras`: newer codecs, limits, the records themselves, namesakes, defaults."""
         yield GRAPHS
-        if find_spec("pydantic"):
+        yield from map(kept_name, self.kept)
+        if has_pydantic := find_spec("pydantic") is not None:
             yield URLS
+        for method in self._interface.commands:  # Also without limits, so that those of an earlier class end.
+            yield limits_name(method.name, msgspec.json.encode(method.limits if has_pydantic else {}).decode())
         for record, fields in self.records.items():
             if record in self._interface.namesakes:
                 yield from _with_kinds(_fields_of({record: fields}))
@@ -200,6 +208,18 @@ class Offer:
     def varying(self, schema: Schema) -> list[str]:
         """Return the fields added since `schema` whose default differs from call to call."""
         return [field_name(record, field) for record, field in self.new_fields(schema) if defaults.varies(field)]
+
+    def refused_defaults(self, enabled: Schema | None) -> list[Finding]:
+        """Return the varying defaults that a command clearly uses, and whose field or argument `enabled` lacks.
+
+        Without an enabled schema, all of them are new. Otherwise only those count that it would have named.
+        """
+        used = [each for each in self._unsteady if each.commands]
+        if enabled is None or not used:
+            return used
+        named = self.schema.names + (self.schema.details if EXACT in enabled.details else ())
+        new = set(named) - enabled.all_names
+        return [each for each in used if each.name in new]
 
     def lost_defaults(self, schema: Schema, before: Schema) -> list[str]:
         """Return the defaults of `schema` that vary in this class, although a replay from `before` may use them.

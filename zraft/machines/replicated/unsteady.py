@@ -4,7 +4,10 @@ There are two kinds. ``created: datetime = datetime.now()`` is computed at each 
 harmless in a caller, which sends the value, but not in a command that makes the record.
 
 Importing the module twice and comparing would repeat its side effects, and would still miss ``date.today()``. So this
-module reads the source instead. That does not show everything either, so a finding is only a warning.
+module reads the source instead. That does not show everything either, so most findings are only warnings.
+
+A use is *clear* if a command, or a function that it names, calls the record's class without the field and without ``*``
+or ``**``, and none of that code sets an attribute of this name. Only a clear use leads to a refusal.
 
 A default's *user* is the code on a node that creates a record without giving that field: the first state, or a command.
 
@@ -49,6 +52,8 @@ _CONSTRUCTS = ("model_validate", "model_validate_json", "model_construct", "pars
 """The class methods of pydantic that create a model from a dict or similar."""
 _INSPECTS = ("isinstance", "issubclass", "cast", "fields", "super")
 """The functions that take a class without creating an object of it."""
+_SETS = ("replace", "evolve", "model_copy", "setattr", "__setattr__", "force_setattr")
+"""The functions that set a field of a record or of its copy."""
 _DUMPS = ("model_dump", "dict", "asdict", "vars")
 """The functions that turn a record into a dict of its fields."""
 
@@ -63,6 +68,8 @@ class Finding(NamedTuple):
     """The code on a node that uses the default, in words; empty if only clients use it."""
     is_private: bool = False
     """Whether it is a private attribute of a model, which the constructor does not take."""
+    commands: frozenset[str] = frozenset()
+    """The commands whose source clearly shows that they use the default."""
 
     @property
     def warning(self) -> str:
@@ -75,6 +82,11 @@ class Finding(NamedTuple):
             fix = "write a constant default such as None" if needs_constant else "give the field explicitly there"
             fix += ", and pass the value to a command as an argument"
         return f"has a default that varies: {self.name} {why}; {fix}"
+
+    @property
+    def refusal(self) -> str:
+        """The text for a default that `commands` use."""
+        return self._replace(user=f"the command {min(self.commands)}").warning.replace(" may use it", " uses it")
 
 
 class Search:
@@ -101,6 +113,14 @@ class Search:
         """The user whose code is being visited."""
         self._waiting: list[tuple[ast.AST, Scope]] = []
         """The parts of the source that are still to be visited."""
+        self._guessed: list[tuple[ast.AST, Scope]] = []
+        """The methods that the user's code may call, although the source does not show the class of the object."""
+        self._left: set[tuple[type, str]] = set()
+        """The fields that the calls visited so far leave to their defaults, for the current user."""
+        self._assigned: set[str] = set()
+        """The names of the attributes that the current user sets."""
+        self._commands: dict[tuple[type, str], frozenset[str]] = {}
+        """For each field, the commands that clearly use its default."""
 
     def findings(self) -> Iterator[Finding]:
         """Yield the defaults that are computed at the import, and the varying factories that a node may call.
@@ -119,18 +139,22 @@ class Search:
             self._find_users()
         for record, name in private:
             if user := self._users.get((record, name)):
-                yield Finding(f"{record.__name__}.{name}", "", user, is_private=True)
+                yield Finding(f"{record.__name__}.{name}", "", user, True, self._commands_of(record, name))
         for record, field in optional:
             call = calls.get((record, field.name), "")
             user = self._users.get((record, field.name), "")
             if call and getattr(getattr(record, "__struct_config__", None), "omit_defaults", False):
                 user = user or "a call, by omit_defaults,"
             if call or (user and (record, field.name) in self._factories):
-                yield Finding(field_name(record, field), call, user)
+                yield Finding(field_name(record, field), call, user, commands=self._commands_of(record, field.name))
         for method in self._interface.commands:
             for name, default, scope in _argument_defaults(method.function):
                 if call := self._varying_call([(default, scope)]):
-                    yield Finding(argument_name(method.name, name), call, "a call without it")
+                    own = frozenset({method.name})
+                    yield Finding(argument_name(method.name, name), call, "a call without it", commands=own)
+
+    def _commands_of(self, record: type, name: str) -> frozenset[str]:
+        return self._commands.get((record, name), frozenset())
 
     def _varying_private(self) -> Iterator[tuple[type, str]]:
         """Yield the private attributes with a varying factory. It is not called, since it may open a connection."""
@@ -144,7 +168,7 @@ class Search:
 
     def _varying_call(self, waiting: list[tuple[ast.AST, Scope]]) -> str:
         """Follow expressions to where their values come from; return the first call whose result varies, or ""."""
-        for node, scope in _each_once(waiting):
+        for node, scope in _each_once(waiting, set()):
             if isinstance(node, ast.Call):
                 called = scope.object_of(node.func)
                 given = self._given(called, node, scope) if self._is_record(called) else {}
@@ -169,10 +193,23 @@ class Search:
         for method in self._interface.commands:
             self._user = f"the command {method.name}"
             self._enter(method.function, self._kind)
-            self._visit_all()
+            for record, name in self._visit_all():
+                self._commands[record, name] = self._commands_of(record, name) | {method.name}
 
-    def _visit_all(self) -> None:
-        for node, scope in _each_once(self._waiting):
+    def _visit_all(self) -> set[tuple[type, str]]:
+        """Visit the waiting code, and then the guessed code; return the fields whose default is clearly used."""
+        self._left, self._assigned = set(), set()
+        seen: set[tuple[ast.AST, int]] = set()
+        self._visit_waiting(seen)
+        left = set(self._left)
+        while self._guessed:
+            self._waiting, self._guessed = self._guessed, []
+            self._visit_waiting(seen)
+        return {(record, name) for record, name in left if name not in self._assigned}
+
+    def _visit_waiting(self, seen: set[tuple[ast.AST, int]]) -> None:
+        for node, scope in _each_once(self._waiting, seen):
+            self._assigned.update(_assigned_by(node))
             self._waiting += [(each, scope) for each in self._visit(node, scope)]
 
     def _visit(self, node: ast.AST, scope: Scope) -> list[ast.AST]:
@@ -184,7 +221,11 @@ class Search:
             word = _last_word(node.func)
             made = scope.object_of(getattr(node.func, "value", None) if word in _CONSTRUCTS else node.func)
             if self._is_record(made):
-                self._note_made(made, self._given(made, node, scope))
+                given = self._given(made, node, scope)
+                self._note_made(made, given)
+                if word not in _CONSTRUCTS and _shows_all_fields(made, node):
+                    names = (*(each.name for each in self._records[made]), *models.private_factories(made))
+                    self._left.update((made, name) for name in names if name not in given)
                 return parts[1:]  # The arguments, without the class itself.
         else:
             made = base if _last_word(node) in _CONSTRUCTS else named
@@ -195,7 +236,7 @@ class Search:
         self._enter(named, base)
         if isinstance(node, ast.Attribute) and base is None:  # The object is unknown, so it may be of any record.
             for record in self._records:
-                self._enter(inspect.getattr_static(record, node.attr, None), record)
+                self._guessed += self._own_body(inspect.getattr_static(record, node.attr, None), record)
         self._waiting += [each for each in scope.origins(node) if self._is_own(each[1].module)]
         if isinstance(base, type):
             return []
@@ -207,12 +248,17 @@ class Search:
 
     def _enter(self, function: Any, owner: Any) -> None:
         """Queue the body of a user's function or class for a visit; `owner` is the class of a method."""
+        self._waiting += self._own_body(function, owner)
+
+    def _own_body(self, function: Any, owner: Any) -> list[tuple[ast.AST, Scope]]:
+        """Return the body of a user's function or class in a list, which is empty for anything else."""
         function = function.fget if isinstance(function, property) else function
         function = function.__func__ if isinstance(function, classmethod | staticmethod) else function
         is_own = callable(function) and self._is_own(inspect.getmodule(function))
         if is_own and (scope := scope_of(inspect.unwrap(function))):
             scope.known.update(self=owner, cls=owner)
-            self._waiting.append((scope.nodes[0], scope))
+            return [(scope.nodes[0], scope)]
+        return []
 
     def _note_made(self, record: type, given: dict[str, set[str] | None], *, converts: bool = False) -> None:
         """Note the defaults that a new record uses, and those of the inner records that it creates from dicts.
@@ -297,14 +343,34 @@ class Search:
         return package in self._packages or is_own_file(getattr(module, "__file__", None) or "")
 
 
-def _each_once(waiting: list[tuple[ast.AST, Scope]]) -> Iterator[tuple[ast.AST, Scope]]:
+def _each_once(waiting: list[tuple[ast.AST, Scope]], seen: set[tuple[ast.AST, int]]) -> Iterator[tuple[ast.AST, Scope]]:
     """Pop and yield the items of a list that grows meanwhile, each once; an inherited method once for each class."""
-    seen = set()
     while waiting:
         node, scope = waiting.pop()
         if (key := (node, id(scope.known.get("cls")))) not in seen:
             seen.add(key)
             yield node, scope
+
+
+def _shows_all_fields(record: type, call: ast.Call) -> bool:
+    """Return whether the arguments of a constructor call are all that the record gets."""
+    is_spread = any(isinstance(each, ast.Starred) for each in call.args) or any(not each.arg for each in call.keywords)
+    has_own_init = any(_body_of(vars(each).get("__init__")) for each in record.__mro__ if not _is_library(each))
+    return not (is_spread or has_own_init or models.prepares_input(record))
+
+
+def _is_library(kind: type) -> bool:
+    return kind.__module__.partition(".")[0] in ("pydantic", "sqlmodel")
+
+
+def _assigned_by(node: ast.AST) -> Iterator[str]:
+    """Yield the names of the attributes that a node of the source may set."""
+    if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
+        yield node.attr
+    elif isinstance(node, ast.Call) and _last_word(node.func) in _SETS:
+        for each in ast.walk(node):
+            if isinstance(each, ast.keyword | ast.Constant):
+                yield str(each.arg if isinstance(each, ast.keyword) else each.value)
 
 
 def _records_in(info: types.Type) -> dict[type, tuple[types.Field, ...]]:

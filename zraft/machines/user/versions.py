@@ -18,7 +18,7 @@ from zraft.machines.classes import is_adapter
 from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, schema_not_enabled
 from zraft.machines.registry import DESCRIBERS
-from zraft.machines.schemas import AS, AS_DEFAULT, AS_VARYING, is_partial, missing_from
+from zraft.machines.schemas import AS, AS_DEFAULT, AS_VARYING, CHECKS, LIMITS_OF, is_partial, missing_from
 from zraft.machines.user.chunks import restore
 from zraft.raft.types import Entry, EntryKind, Schema, Schemas
 from zraft.text import one_line
@@ -26,6 +26,7 @@ from zraft.wire.requests import Batch, BatchHead, MachineView
 
 if TYPE_CHECKING:
     from zraft.machines.replicated.adapter import Adapter
+    from zraft.machines.replicated.unsteady import Finding
 
 THE_MACHINE = "the machine"
 """In a refusal, the name of a machine as a whole; the names of a schema stand for its parts."""
@@ -59,6 +60,8 @@ def common(schemas: Iterable[Schema], enabled: Schema | None, replayed: set[str]
     """
     given = list(schemas)
     shared = _combined(given, min, set.intersection)
+    if any(name.startswith(LIMITS_OF) and not name.endswith(AS + "{}") for name in shared.extras):
+        shared = msgspec.structs.replace(shared, extras=tuple(sorted((*shared.extras, CHECKS))))
     if enabled is None:
         return lasting(shared, replayed)
     if shared == enabled:
@@ -92,8 +95,14 @@ def _without(schema: Schema, dropped: set[str]) -> Schema:
 
 
 def merged(known: Schemas, more: Schemas) -> Schemas:
-    """Return the union of two sets of schemas, with the higher version of each machine."""
-    return known | {name: _combined([known.get(name, each), each], max, set.union) for name, each in more.items()}
+    """Return the union of two sets of schemas, with the higher version of each machine, and the limits of `more`."""
+    return known | {name: _extended(known.get(name, each), each) for name, each in more.items()}
+
+
+def _extended(known: Schema, more: Schema) -> Schema:
+    limited = tuple(name.partition(AS)[0] + AS for name in more.extras if name.startswith(LIMITS_OF))
+    replaced = {name for name in known.extras if name.startswith(limited)}.difference(more.extras)
+    return _combined([_without(known, replaced), more], max, set.union)
 
 
 def _combined(schemas: list[Schema], pick: Callable[[list[int]], int], join: Callable[..., set[Any]]) -> Schema:
@@ -159,6 +168,10 @@ class OwnMachines:
     def replayed(self, name: str) -> set[str]:
         """Return the `Offer.replayed` of a machine."""
         return self.classes[name].offer.replayed if name in self.classes else set()
+
+    def refused_defaults(self, name: str) -> list["Finding"]:
+        """Return the varying defaults for which a leader does not enable its class; see `Offer.refused_defaults`."""
+        return self.classes[name].offer.refused_defaults(self.enabled.get(name)) if name in self.classes else []
 
     def waits(self, name: str, level: int) -> bool:
         """Return whether `name` is a user's machine that is not enabled at `level`, or is unknown on this node."""

@@ -447,7 +447,7 @@ class PendingRequests:
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             self._refuse(client, request.id, Outcome.INVALID, f"not a batch of commands: {error}")
             return
-        if (refusal := self.levels.refusal(batch.machine, now)) is not None:
+        if (refusal := self.levels.refusal(batch.machine, now) or self.levels.default_refusal(batch)) is not None:
             self._refuse(client, request.id, Outcome(refusal.outcome), refusal.message)
             return
         # A command for a user's class may name a time zone that this host lacks.

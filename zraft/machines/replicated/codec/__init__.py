@@ -7,8 +7,8 @@ of a million records is a column of one length, a column of records, and a colum
 types is split by type. Columns follow each other breadth first, so nothing recurses. Together they form a *table*.
 
 **Classes.** A column names its built-in type itself. A user's class comes only from the annotation of the place: the
-annotated class, or one of its subclasses by name. So received data imports nothing. Under `Any` there is no class to
-pick, and a record is *flattened* to a dict, which the caller reports as a warning.
+annotated class, or one of its subclasses by name. So received data imports nothing. Under `Any`, a snapshot names the
+classes that the machine's module has. Any other record is *flattened* to a dict, which the caller reports as a warning.
 
 **Shared objects** are written at each of their places, and `Links` say which of the copies are one object. Digests
 ignore the links, since these can differ between healthy nodes: two fields that refer to the same constant of a module

@@ -5,13 +5,14 @@ A *root* is a top-level value with its name and its *shape*, which is its compil
 copies become too many, it raises `Expands`, and a `GraphWriter` writes a *graph*, which has each large object once.
 """
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Any
 
 from zraft.machines.replicated.codec.compare import Comparer
 from zraft.machines.replicated.codec.graph import GraphWriter
 from zraft.machines.replicated.codec.reader import read
 from zraft.machines.replicated.codec.records import Attribute
+from zraft.machines.replicated.codec.shapes import Record
 from zraft.machines.replicated.codec.sharing import require_size
 from zraft.machines.replicated.codec.table import CURRENT, Graph, Refused, Rules, Table, Unreadable
 from zraft.machines.replicated.codec.writer import Expands, Root, Writer
@@ -35,6 +36,7 @@ def write(
     has_links: bool = True,
     always_compares: bool = False,
     rules: Rules = CURRENT,
+    kept: Mapping[type, Record] | None = None,
 ) -> tuple[Table, Writer]:
     """Encode values as a table; also return the writer, with its findings. Raises `Refused` if they do not round-trip.
 
@@ -45,21 +47,19 @@ def write(
     Without `has_links`, the table does not say which objects are shared. `Writer` describes the other options.
     """
     stored_attributes: set[Attribute] = set()
+    options: dict[str, Any] = {"is_strict": is_strict, "takes_sets": takes_sets, "left_out": left_out, "kept": kept}
+    by_title = {each.title: each for each in kept.values()} if kept else None
     while True:  # Each further pass also stores the attributes that differed in the pass before.
-        writer = Writer(
-            is_strict=is_strict, takes_sets=takes_sets, left_out=left_out, stored=stored_attributes, rules=rules
-        )
+        writer = Writer(stored=stored_attributes, rules=rules, **options)
         try:
             written = writer.write(roots, has_links=has_links)
         except Expands:
-            writer = _second_writer(
-                roots, rules, is_strict=is_strict, takes_sets=takes_sets, left_out=left_out, stored=stored_attributes
-            )
+            writer = _second_writer(roots, rules, stored=stored_attributes, **options)
             written = writer.write(roots, has_links=has_links)
         if not always_compares and not any(each.layout.attributes_in(values) for each, values, _ in writer.records):
             return written, writer
         try:
-            copies = read(written, [(name, shape) for name, _, shape in roots], takes_sets=takes_sets)
+            copies = read(written, [(name, shape) for name, _, shape in roots], takes_sets=takes_sets, kept=by_title)
         except Unreadable as error:
             path, _, why = str(error).partition(": ")
             raise Refused(path, f"holds a value that cannot be read back: {why}") from error

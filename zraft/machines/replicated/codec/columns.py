@@ -12,7 +12,7 @@ split into one child column for each type or key. *Links* say which of the decod
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, islice, repeat
 from typing import Any
 
@@ -20,7 +20,7 @@ from msgspec.msgpack import Decoder
 
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.scalars import ABSENT_KIND, READERS
-from zraft.machines.replicated.codec.shapes import BUILT_IN, Record, Shape
+from zraft.machines.replicated.codec.shapes import ANY, BUILT_IN, Record, Shape
 from zraft.machines.replicated.codec.table import Column, Graph, Place, Table
 
 SEQUENCES = {name: kind for kind, name in table.SEQUENCES.items()}
@@ -80,6 +80,8 @@ class Node(Place):
         self.shape: Shape = parent.shape if parent is not None and parent.shape in (SKIPPED, CLASSLESS) else shape
         self.within: list[Node] = []
         """The child columns."""
+        self.is_orphan: bool = parent is not None and parent.is_orphan and shape is ANY
+        """Whether the column has, or lies within, records under `Any` whose class is gone. They get plain types."""
         self.is_exposed: bool = parent is not None and parent.is_exposed
         """Whether the ``__post_init__`` of an enclosing record can reach, and so change, this column's values."""
 
@@ -90,7 +92,15 @@ _NOWHERE = Node(None, BUILT_IN, "the data")
 class Columns:
     """Decodes the columns of one table bottom-up. The callback `make` builds a node's values from its children's."""
 
-    def __init__(self, written: Table, make: Callable[[Node], list[Any]], *, takes_sets: bool) -> None:
+    def __init__(
+        self,
+        written: Table,
+        make: Callable[[Node], list[Any]],
+        *,
+        takes_sets: bool,
+        kept: Mapping[str, Record] | None = None,
+    ) -> None:
+        self._kept = kept
         self._written = written
         self._make = make
         self._takes_sets = takes_sets
@@ -139,13 +149,13 @@ class Columns:
             node = self.present = waiting.popleft()
             node.column = column
             if column.kind not in READERS:  # It is no column of scalars, so it has child columns.
-                _open(node, column, len(columns), takes_sets=self._takes_sets)
+                _open(node, column, len(columns), self._kept, takes_sets=self._takes_sets)
                 waiting += node.within
                 if len(waiting) > len(columns):
                     raise ValueError("columns are missing")
             elif column.kind == ABSENT_KIND:
                 _note_absent(node)
-            if number in links:
+            if number in links and not node.is_orphan:  # A dict cannot stand for a record at another place.
                 node.groups = links[number]
             if node.shape is not SKIPPED:
                 self.nodes.append(node)
@@ -217,7 +227,7 @@ def _counts_within(node: Node) -> Iterable[int]:
 # -- down --------------------------------------------------------------------------------------------------------------
 
 
-def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> None:
+def _open(node: Node, column: Column, within_max: int, kept: Mapping[str, Record] | None, *, takes_sets: bool) -> None:
     """Decode the metadata of a container's column, and create the nodes of its child columns.
 
     `within_max` limits the number of children that the data can ask for.
@@ -235,7 +245,7 @@ def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> N
     if not takes_sets and (kind in _SETS or (kind == "defaultdict" and not _SETS.isdisjoint(info))):
         raise ValueError("a set is not taken here")
     if kind == table.RECORD:
-        _open_record(node, info)
+        _open_record(node, info, kept)
     elif kind in MAPPINGS:
         node.within = [Node(node, shape.key), Node(node, shape.value)]
         if shape.keyed is not None:
@@ -267,13 +277,21 @@ def _note_absent(node: Any) -> None:
     node.has_absent = True
 
 
-def _open_record(node: Node, info: table.RecordInfo) -> None:
+def _open_record(node: Node, info: table.RecordInfo, kept: Mapping[str, Record] | None) -> None:
     """Find the class of a column of records, and create a node for each stored field and attribute."""
     annotated = node.shape.records
     if node.shape in (SKIPPED, CLASSLESS):
         node.within = [Node(node, SKIPPED) for _ in (*info.fields, *info.attributes)]
         return
-    if info.subclass:
+    if node.shape is ANY and kept is not None:
+        found = kept.get(info.subclass)
+        if found is None or not _can_read(found, info):
+            node.is_orphan = True
+            node.within = [Node(node, ANY, name) for name in info.fields]
+            node.within += [Node(node, SKIPPED) for _ in info.attributes]
+            return
+        node.is_orphan = False
+    elif info.subclass:
         # The name is that of a subclass of an annotated class, or else that of a member of the annotated union.
         found = next(filter(None, (each.named(info.subclass) for each in annotated)), None)
         found = found or next((each for each in annotated if each.kind.__name__ == info.subclass), None)
@@ -284,13 +302,25 @@ def _open_record(node: Node, info: table.RecordInfo) -> None:
         raise ValueError(f"this process lacks {lacking}")
     node.record, layout = found, found.layout
     node.within = [Node(node, found.shapes.get(name, SKIPPED), name) for name in info.fields]
-    for name in info.attributes:  # A changed class may have made a field of an attribute.
-        if not (layout.may_store(name) or name in layout.always_stored or name in layout.fields.values()):
+    for name in info.attributes:
+        if not _takes_attribute(found, name):
             raise ValueError("no such attribute can be stored")
         node.within.append(Node(node, BUILT_IN, name))
     exposed = () if layout.post_init is None else node.within
     for each in exposed:
         each.is_exposed = True
+
+
+def _takes_attribute(record: Record, name: str) -> bool:
+    """Return whether a class can have a stored attribute. A changed class may have made a field of it."""
+    layout = record.layout
+    return layout.may_store(name) or name in layout.always_stored or name in layout.fields.values()
+
+
+def _can_read(record: Record, info: table.RecordInfo) -> bool:
+    """Return whether a class still fits the records that were kept under its name; no schema ensures that."""
+    required = {name for name, field in record.fields.items() if field.required}
+    return required.issubset(info.fields) and all(_takes_attribute(record, name) for name in info.attributes)
 
 
 # -- up ----------------------------------------------------------------------------------------------------------------

@@ -156,7 +156,7 @@ class GraphWriter(Writer):
         if kind in PLAIN:
             return (value, shape) if length_hint(value) >= LONG_TEXT else (None, None)
         if (kind, shape) not in self._owners:
-            record = shape.record_of(kind)
+            record = self._record_of(kind, shape)
             is_container = kind in table.SEQUENCES or kind in table.MAPPINGS or kind in (shape.sequence, bytearray)
             is_object = is_container or record is not None or (shape is ANY and layout_of(kind) is not None)
             # A record is written alike under all annotations that name only its class.
@@ -180,7 +180,7 @@ class GraphWriter(Writer):
         Return its `_Found`; under canonical rules, that of the first equal object.
         """
         self._found[key], found, kind = _ENTERED, _Found(value), type(value)
-        found.has_flattened = shape is ANY and layout_of(kind) is not None
+        found.has_flattened = shape is ANY and self._is_flattened(kind)
         tokens: list[object] = [kind]
         if kind in (str, bytes, bytearray):
             found.size = own_size = 1 + len(value) // TEXT_PER_VALUE
@@ -238,7 +238,7 @@ class GraphWriter(Writer):
 
     def _parts(self, value: Any, shape: Shape) -> Iterator[_Part]:
         """Yield the fields or items of an object, each with the shape that `Writer` uses for it, and its path step."""
-        if (record := shape.record_of(type(value))) is not None:
+        if (record := self._record_of(type(value), shape)) is not None:
             for stored, field in record.by_name.items():
                 if (record.kind, field.name) not in self._left_out:
                     yield getattr(value, field.name, table.ABSENT), record.shapes[stored], field.name

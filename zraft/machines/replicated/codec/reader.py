@@ -11,7 +11,7 @@ reach its values. A *shape* is a compiled annotation. An *attribute* is a value 
 import enum
 import functools
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import repeat
 from typing import Any
 
@@ -39,15 +39,27 @@ _REFILLED = frozenset({"list", "deque", "set", "OrderedSet", "bytearray", table.
 _MALFORMED = (msgspec.MsgspecError, ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError)
 
 
-def read(written: Table, roots: Sequence[tuple[str, Shape]], *, takes_sets: bool = False) -> list[Any]:
+def read(
+    written: Table,
+    roots: Sequence[tuple[str, Shape]],
+    *,
+    takes_sets: bool = False,
+    kept: Mapping[str, Record] | None = None,
+    note_orphan: Callable[[str, str], object] | None = None,
+) -> list[Any]:
     """Decode the values of a table, given the name and shape of each; raises `Unreadable`.
 
     Only classes are taken from the shapes. Whether a value fits its annotation is not checked.
+
+    `kept` has the classes for records under `Any`, by name. If it lacks one, the records become dicts, and
+    `note_orphan` gets their path and that name.
     """
-    columns = Columns(written, _values, takes_sets=takes_sets)
+    columns = Columns(written, _values, takes_sets=takes_sets, kept=kept)
     try:
         values = columns.values(roots)
         for node in reversed(columns.nodes):
+            if node.is_orphan and node.column.kind == table.RECORD and note_orphan is not None:
+                note_orphan(node.path, node.info.subclass or "record")
             if node.is_exposed and node.column.kind in _REFILLED:
                 columns.present = node
                 _refill(node)
@@ -62,9 +74,11 @@ def _values(node: Node) -> list[Any]:
     if kind in READERS:
         return READERS[kind](node.column.data)
     if kind == table.RECORD:
-        return _records(node)
+        return _orphans(node) if node.is_orphan else _records(node)
     if kind == table.ENUM:
         values = node.within[0].values
+        if node.is_orphan:
+            return values
         members = {each: _member(node.shape, node.info, each) for each in set(values)}
         return list(map(members.__getitem__, values))
     if kind == table.MIXED:
@@ -91,6 +105,8 @@ def _sequences(node: Node) -> list[Any]:
         return [deque(each, maxlen) for each, maxlen in zip(contents, traits(node), strict=True)]
     if kind != table.NAMED_TUPLE:
         return list(map(SEQUENCES[kind], contents))
+    if node.is_orphan:
+        return list(map(tuple, contents))
     if len(getattr(node.shape.sequence, "_fields", ())) != node.info.width:
         raise ValueError("this process lacks a hint for this NamedTuple")
     return list(map(tuple.__new__, repeat(node.shape.sequence), contents))
@@ -104,6 +120,16 @@ def _mappings(node: Node) -> list[Any]:
     # A Counter would count the pairs, so it gets them as a dict.
     mappings = map(Counter, map(dict, contents)) if kind is Counter else map(kind, contents)
     return list(mappings)
+
+
+def _orphans(node: Node) -> list[Any]:
+    """Make a dict of each record whose class is gone."""
+    made: list[dict[str, Any]] = [{} for _ in node.rows]
+    for name, column in zip(node.info.fields, node.within, strict=False):
+        for fields, value in zip(made, column.values, strict=True):
+            if value is not ABSENT and value is not msgspec.UNSET:
+                fields[name] = value
+    return made
 
 
 def _records(node: Node) -> list[Any]:
@@ -217,7 +243,7 @@ def _remove_absent(records: list[Any], name: str, source: Node) -> None:
 
 def _refill(node: Node) -> None:
     """Restore the decoded contents of a column's objects, which a ``__post_init__`` may have changed."""
-    if node.column.kind == table.RECORD:
+    if node.column.kind == table.RECORD and not node.is_orphan:
         _set_fields(node, node.values)
         _set_attributes(node, node.values)
         return

@@ -20,7 +20,7 @@ from zraft.machines.replicated.codec.records import Layout, layout_of
 from zraft.machines.replicated.codec.scalars import SCALARS, is_textual, is_url_or_secret
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.family import subclasses_of
-from zraft.machines.replicated.type_info import members_of, parts_of, type_info, usable_info
+from zraft.machines.replicated.type_info import inner_types, members_of, parts_of, type_info, usable_info
 
 SCALAR_TYPES: dict[type, type] = {
     types.NoneType: type(None),
@@ -170,7 +170,7 @@ def _any_shape() -> Shape:
 
 
 ANY = _any_shape()
-"""The shape of `Any`, under which a record is flattened to a dict."""
+"""The shape of `Any`, under which a record is flattened to a dict, unless its class is kept by name."""
 BUILT_IN = _any_shape()
 """The shape for values without a fitting annotation: it accepts built-in types, and refuses records."""
 Shape.item = Shape.key = Shape.value = BUILT_IN
@@ -178,6 +178,9 @@ Shape.item = Shape.key = Shape.value = BUILT_IN
 
 class Record:
     """The fields and field types of an annotated Struct, dataclass or model, or of one of its subclasses."""
+
+    title = ""
+    """For a class that is kept under `Any`: its name in the data."""
 
     def __init__(self, info: Any, *, is_subclass: bool = False) -> None:
         self.kind: Any = get_origin(info.cls) or info.cls
@@ -230,6 +233,14 @@ def _annotated(kind: type) -> list[str]:
 def shape_of(annotation: Any) -> Shape:
     """Compile a valid annotation into a `Shape`."""
     return _Builder().shape(type_info(annotation))
+
+
+def kept_record(info: types.Type, title: str) -> Record:
+    """Return the `Record` of a class that is kept under `Any`, by the name `title`."""
+    record = _LooseBuilder().record(info)
+    record.title = title
+    record.by_name = record.fields  # In this order, it can be read as the dict that flattening would have given.
+    return record
 
 
 def limits_of(info: types.Type) -> dict[str, Any]:
@@ -336,3 +347,24 @@ class _Builder:
         else:
             shape.sequence, shape.item = collection or SEQUENCE_TYPES[type(info)], self.shape(info.item_type)
         return shape.sequence
+
+
+class _LooseBuilder(_Builder):
+    """Builds the shapes for the fields of a record under `Any`, which accept values that violate their annotations.
+
+    No schema guards these annotations, so the data depends on them only where it must: for enums and NamedTuples.
+    """
+
+    def shape(self, info: types.Type) -> Shape:
+        if not _names_enum_or_row(info):
+            return ANY
+        shape = super().shape(info)
+        shape.is_any = True
+        return shape
+
+
+def _names_enum_or_row(info: types.Type) -> bool:
+    """Return whether a type has an enum or a NamedTuple, outside the fields of records."""
+    if isinstance(info, types.TypedDictType):
+        return any(isinstance(part, types.EnumType | types.NamedTupleType) for _, part in parts_of(info))
+    return isinstance(info, types.EnumType | types.NamedTupleType) or any(map(_names_enum_or_row, inner_types(info)))

@@ -8,7 +8,7 @@ Terms:
 * A *column* has all values at one place of an annotation, such as one field of all records in a list. A `Job` is a
   column in the queue; it has nothing to do with the job that a cluster runs.
 * A *shape* is a compiled annotation. Its *row* has a shape for each position of a tuple of fixed length.
-* A *record* is a Struct, dataclass or model. Under `Any` it is *flattened*: written as a dict.
+* A *record* is a Struct, dataclass or model. Under `Any` it is *flattened* to a dict, unless its class is *kept*.
 * A shared object is copied to each of its places, and *links* say which copies are one object. So the writer estimates
   the size as it goes, and raises `Expands` if the copies are too many. The caller then writes a graph instead.
 * The *current* rules are those of zraft 0.12 and later. Under *canonical* rules, equal values must give equal bytes.
@@ -16,7 +16,7 @@ Terms:
 
 import enum
 from collections import defaultdict, deque
-from collections.abc import Collection, Container, Sequence
+from collections.abc import Collection, Container, Mapping, Sequence
 from itertools import compress, repeat
 from operator import attrgetter, eq, itemgetter
 from typing import Any
@@ -91,7 +91,8 @@ class Writer:
 
     With `is_strict`, a value must fit its annotation; otherwise any value that round-trips is written. With
     `takes_sets`, the bytes may differ from node to node. The fields in `left_out` are omitted, and the non-field
-    attributes in `stored` are added. With `may_expand`, `Expands` is never raised.
+    attributes in `stored` are added. With `may_expand`, `Expands` is never raised. The classes in `kept` are not
+    flattened.
     """
 
     def __init__(
@@ -103,6 +104,7 @@ class Writer:
         stored: Collection[Attribute] = (),
         rules: Rules = CURRENT,
         may_expand: bool = False,
+        kept: Mapping[type, Record] | None = None,
     ) -> None:
         self._rules = rules
         self._may_expand = may_expand
@@ -133,6 +135,7 @@ class Writer:
         self._takes_sets = takes_sets
         self._left_out = left_out
         self._stored = stored
+        self._kept = kept or {}
 
         # The records that it has written.
         self.flattened: dict[str, type] = {}
@@ -175,7 +178,7 @@ class Writer:
         kinds = job.kinds or set(map(type, job.values))
         if kinds <= PLAIN:
             return self._plain(job, kinds)
-        if job.shape is ANY and any(map(layout_of, kinds)):
+        if job.shape is ANY and any(map(self._is_flattened, kinds)):
             kinds = self._flatten(job)
         if len(kinds) > 1:
             return self._split(job, list(map(type, job.values)), dict.fromkeys(PLAIN))  # Primitives stay together.
@@ -197,8 +200,15 @@ class Writer:
             alike = [each for each in job.shape.enums if wire_type(each) is wire_type(kind)]
             is_named = len(alike) > 1 and (self._rules.names_members or kind is not alike[0])
             return Column(table.ENUM, info=Raw(encode(kind.__name__ if is_named else None)))
-        record = job.shape.record_of(kind)
+        record = self._record_of(kind, job.shape)
         return self._others(job, kind) if record is None else self._records(job, record)
+
+    def _record_of(self, kind: type, shape: Shape) -> Record | None:
+        return self._kept.get(kind) if shape is ANY else shape.record_of(kind)
+
+    def _is_flattened(self, kind: type) -> bool:
+        """Return whether the objects of a class become dicts under `Any`."""
+        return layout_of(kind) is not None and kind not in self._kept
 
     def _others(self, job: Job, kind: type) -> Column:
         """Write URLs and secrets; refuse any other class."""
@@ -236,7 +246,7 @@ class Writer:
         """Replace the records of a column by dicts, and return the column's new types."""
         values = job.values = list(job.values)
         for position, each in enumerate(values):
-            if (layout := layout_of(type(each))) is not None:
+            if (layout := layout_of(type(each))) is not None and type(each) not in self._kept:
                 if layout.always_stored:
                     self._require_current(job, type(each))
                 values[position], kind = self._as_dict(each), type(each)
@@ -383,7 +393,7 @@ class Writer:
         self._note_objects(job, kind, None, len(record.fields) + len(attributes))
         self.records.append((record, values, job))
         is_named = record.is_subclass or (len(job.shape.records) > 1 and self._is_named_member(record, job.shape))
-        info = table.RecordInfo(kind.__name__ if is_named else "", record.tag, [], [*attributes])
+        info = table.RecordInfo(kind.__name__ if is_named else record.title, record.tag, [], [*attributes])
         for stored, field in (record.by_name if self._rules.is_current else record.fields).items():
             if not self._left_out or (kind, field.name) not in self._left_out:
                 info.fields.append(stored)
