@@ -11,6 +11,7 @@ import zraft
 from zraft.machines.digest import digest_of
 from zraft.machines.old_data.legacy_sharing import Sharing
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.schemas import AS_KEPT
 from zraft.raft.types import Schema
 
 
@@ -44,7 +45,10 @@ class Book(zraft.Replicated, rename="camel"):
 
 def in_codec(*, is_exact: bool) -> Adapter:
     machine = Adapter(Book)
-    machine.follow(machine.schema if is_exact else Schema(1, machine.schema.names), is_first=True)
+    # Records under `Any` are not kept here, so that they come back as other types.
+    extras = tuple(each for each in machine.schema.extras if not each.endswith(AS_KEPT))
+    exact = msgspec.structs.replace(machine.schema, extras=extras)
+    machine.follow(exact if is_exact else Schema(1, machine.schema.names), is_first=True)
     return machine
 
 

@@ -45,7 +45,7 @@ class Shop(zraft.Replicated):
 
     @zraft.command
     def keep(self, how: str) -> None:
-        self.anything = {"set": {1}, "record": Item("a")}[how]
+        self.anything = {"set": {1}, "record": msgspec.defstruct("Local", [])()}[how]
 
     @zraft.query
     def fresh(self) -> list[str]:
@@ -113,7 +113,7 @@ def test_state_without_a_snapshot_raises_and_a_record_under_any_warns() -> None:
     shop = machine(Shop)
     with pytest.raises(StorageError, match="Shop.anything holds a set"):
         shop.keep("set")
-    with pytest.warns(UserWarning, match="the Item in Shop.anything"):
+    with pytest.warns(UserWarning, match="the Local in Shop.anything"):
         shop.keep("record")
     assert shop.count() == (0, 2)
 

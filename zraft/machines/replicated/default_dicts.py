@@ -73,7 +73,7 @@ class DefaultDicts:
             values, depth = waiting.pop()
             kinds = set(map(type, values))
             for kind in kinds:
-                same = values if len(kinds) == 1 else [each for each in values if type(each) is kind]
+                same: list[Any] = values if len(kinds) == 1 else [each for each in values if type(each) is kind]
                 if kind is defaultdict:
                     found += same
                 if kind in self._depths:

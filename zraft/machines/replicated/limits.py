@@ -122,7 +122,7 @@ class Reader:
             if type(each).__name__ == "FieldInfo":
                 found |= self._limits_in(each.metadata)
             elif type(each).__module__ in _MODULES:
-                names = getattr(each, "__dataclass_fields__", None) or getattr(each, "__dict__", ())
+                names: Any = getattr(each, "__dataclass_fields__", None) or getattr(each, "__dict__", ())
                 for name in sorted(set(names) - _IRRELEVANT):
                     if (value := getattr(each, name, None)) is None:
                         continue
@@ -198,8 +198,9 @@ def violation(value: Any, members: list[Member], path: str) -> str:
 def _violations(value: Any, member: Member, path: str) -> Iterator[str]:
     """Yield a text, which may be empty, for a value and each of its parts. It never shows a value, or a secret."""
     if member.limits:
+        kind: type = type(value)
         try:
-            _validator(type(value), member.limits)(value)
+            _validator(kind, member.limits)(value)
         except (ValueError, TypeError) as error:
             is_invalid = models.is_validation_error(type(error))
             why = models.arguments_of(error)[1][0][2] if is_invalid else "Its limits do not fit the type of the input"

@@ -198,12 +198,14 @@ class Search:
 
     def _visit_all(self) -> set[tuple[type, str]]:
         """Visit the waiting code, and then the guessed code; return the fields whose default is clearly used."""
-        self._left, self._assigned = set(), set()
+        self._left.clear()
+        self._assigned.clear()
         seen: set[tuple[ast.AST, int]] = set()
         self._visit_waiting(seen)
         left = set(self._left)
         while self._guessed:
-            self._waiting, self._guessed = self._guessed, []
+            self._waiting += self._guessed
+            self._guessed.clear()
             self._visit_waiting(seen)
         return {(record, name) for record, name in left if name not in self._assigned}
 
