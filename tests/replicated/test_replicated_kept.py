@@ -134,7 +134,7 @@ def test_record_is_a_dict_until_its_class_is_enabled():
     other = restored(node := shop(Order(1), is_enabled=False))
     assert other.state.things["a"] == {"price": 1, "note": None} and node.flat_warning.text
     node.follow(node.schema)
-    assert digest(node) == digest(other) != digest(shop(Order(2)))
+    assert digest(node) == digest(other) != digest(shop(Order(2))) and not node.flat_warning.text
     assert call(restored(node), "price") == 1 and not node.flat_warning.text
 
 

@@ -19,7 +19,8 @@ from tests.replicated.changing import Changing
 from tests.replicated.holders import call, holding
 from zraft.errors import InvalidRequest, WrongArgument
 from zraft.machines.replicated.adapter import Adapter
-from zraft.machines.schemas import CHECKS, LIMITS_OF
+from zraft.machines.user.versions import common
+from zraft.machines.schemas import CHECKS, LIMITS_OF, missing_from
 
 
 @dataclasses.dataclass
@@ -90,6 +91,14 @@ def till(hint):
 def test_limit_of_a_query_is_checked_in_a_test_too():
     with pytest.raises(WrongArgument, match="greater than 0 - at `count`"):
         zraft.testing.machine(till(int)).last(0)
+
+
+def test_last_release_refuses_only_data_with_limits(monkeypatch):
+    """It would apply the calls that the limits have refused."""
+    plain, limited = (Adapter(till(hint)).schema for hint in (int, PositiveInt))
+    assert not missing_from(limited, common([limited], None, set()))
+    monkeypatch.setattr("zraft.machines.schemas.CHECKS", "unknown to that release")
+    assert [missing_from(each, common([each], None, set())) for each in (plain, limited)] == [[], [CHECKS]]
 
 
 class Upgrading(Changing):

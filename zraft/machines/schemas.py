@@ -21,10 +21,11 @@ URLS = "the codec as of zraft 0.13"
 
 It contains `AS`, so `missing_from` never asks for it, and a leader of zraft 0.12 reports no change of the class.
 """
-CHECKS = "the checks of arguments of zraft 0.22"
+CHECKS = "the checks of arguments that a newer zraft has enabled"
 """The name that a leader enables together with any limits. No node offers it, and `missing_from` never asks for it.
 
-zraft 0.21 does ask for it, and so refuses a log in which it would apply the calls that the limits have refused.
+zraft 0.21 does ask for it, and so refuses a log in which it would apply the calls that the limits have refused. For
+that the name must have neither a dot nor `AS`.
 """
 LIMITS_OF = "the limits of "
 """Begins the name that has a command's limits, after the command and `AS`. Enabling it replaces the previous limits."""

@@ -454,9 +454,12 @@ class Adapter:
     def follow(self, schema: Schema, *, is_first: bool = False) -> None:
         """Switch to the schema that the cluster has enabled. The first one also decides the initial state's codec."""
         was_exact = self.is_exact
+        kept_before = set(self._kept)
         if self._left_out:
             reset(self.state, self.offer.records, self._left_out)
         self._enable_schema(schema)
+        if self._kept.keys() - kept_before:  # The next snapshot or digest says what is still flattened.
+            self.flat_warning.note_state("")
         if is_first:
             self.restore(())
         elif self.is_exact and not was_exact:
