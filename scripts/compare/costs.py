@@ -299,6 +299,45 @@ def dict_reads(how: str) -> Callable[[Cluster, int], Figures]:
     return figures
 
 
+def valued(how: str) -> Callable[[Cluster, int], Figures]:
+    """Return the kind of work that writes values of so many bytes in this way."""
+
+    def figures(cluster: Cluster, size: int) -> Figures:
+        client = cluster.client
+        value = b"v" * size
+        keys = [b"key/%d" % number for number in range(min(200, (4 << 20) // size))]
+
+        def put_under_lock() -> None:
+            for key in keys:
+                with client.lock("job"):
+                    client.kv.put(key, value)
+
+        work = {
+            "put": lambda: [client.kv.put(key, value) for key in keys],
+            "submit": lambda: [each.result() for each in [client.kv.submit_put(key, value) for key in keys]],
+            "lock": put_under_lock,
+        }[how]
+        while True:
+            cluster.await_snapshots()
+            yield each_us(cluster.all_s, len(keys), work)
+
+    what = {"put": "a blocking put", "submit": "a submitted put", "lock": "a lock around a put"}[how]
+    figures.__doc__ = f"All processes' µs for {what}; the size is that of the value."
+    return figures
+
+
+def lock(cluster: Cluster, size: int) -> Figures:
+    """All processes' µs for an empty block of a lock that is free."""
+
+    def work() -> None:
+        for _ in range(size):
+            with cluster.client.lock("job"):
+                pass
+
+    while True:
+        yield each_us(cluster.all_s, size, work)
+
+
 def _over_http(port: int, *, is_json: bool) -> tuple[Callable[[], None], ...]:
     """Return functions that put, get, and close the connection."""
     connection = http.client.HTTPConnection("127.0.0.1", port)
@@ -385,7 +424,13 @@ DICT_READS = {
     for how in ("get", "cached", "copy", "watch")
     for ending, size in (("", 16), ("-large", 100_000))
 }
+WRITES = {
+    f"{how}-{ending}": Kind(valued(how), size, parts=20)
+    for how in ("put", "submit", "lock")
+    for ending, size in (("small", 16), ("large", 100_000))
+} | {"lock": Kind(lock, 100, parts=20)}
 KINDS = {
+    **WRITES,
     **DICT_READS,
     "watchers": Kind(watchers, 200),
     "leases": Kind(leases, 3_000),
@@ -401,7 +446,19 @@ KINDS = {
     "turns": Kind(turns, 400),
     **{name: Kind(through_gateway(name), 200, parts=20) for name in THROUGH_GATEWAY},
 }
-COMPARED = ("watchers", "leases", "old", "waiters", "put", "single", "idle", "start", *THROUGH_GATEWAY, *DICT_READS)
+COMPARED = (
+    "watchers",
+    "leases",
+    "old",
+    "waiters",
+    "put",
+    "single",
+    "idle",
+    "start",
+    *THROUGH_GATEWAY,
+    *DICT_READS,
+    *WRITES,
+)
 GROWING = ("keys", "old", "watchers", "watches", "grants", "turns")
 
 

@@ -317,6 +317,12 @@ class Watch:
             if own:
                 self._tell()
 
+    def advance(self, next_revision: int) -> None:
+        """Record that no change before `next_revision` is missing, unless the watch is closed."""
+        with self._changed:
+            if not self.is_closed:
+                self._next = max(self._next, next_revision)
+
     def end_with(self, failure: Exception | None) -> None:
         """End the iteration once everything is read, with an error if there is one."""
         with self._changed:
@@ -447,13 +453,14 @@ class WatchQueries:
         The caller clears `is_outdated` before it lists the watches.
         """
         asked = [watch for watch in watches if not (watch.is_full or watch in apart)]
-        for watch in self._group.watches():
-            watch.leave(self._group)
+        before = self._group
         self._group = _Group(asked)
         self._count = len(watches)
         self._passed_on = 0
         for watch in asked:
             watch.join(self._group)
+        for watch in before.watches():
+            watch.leave(before)
 
     def ask(self) -> Queries | None:
         """Return the request for the next changes, which replaces the one that waits; None if no watch wants any."""
@@ -531,7 +538,7 @@ class WatchQueries:
         self._passed_on += len(news.changes)
         if group is not self._group:  # The watches were regrouped since this query, so tell each how far it has come.
             for watch in group.watches():
-                watch.add([], news.next)
+                watch.advance(news.next)
             self._group.next = min((watch.next for watch in self._group.watches()), default=self._group.next)
 
     def _end(self, watch: Watch, first: int) -> None:

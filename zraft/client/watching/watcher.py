@@ -19,6 +19,7 @@ from zraft.client.calls.future import Wakeup
 from zraft.client.calls.operations import Program, Wait
 from zraft.client.transport.connection import Connection, closed_error
 from zraft.client.watches import SILENCE_S, Watch, WatchQueries, revision_call
+from zraft.client.watching.watch_arrivals import Arrivals
 from zraft.client.watching.watch_check import ClusterCheck
 from zraft.client.watching.watch_lanes import Lanes
 from zraft.client.watching.watch_link import WatchLink, debounce
@@ -83,6 +84,7 @@ class Watcher:
         self._lanes = Lanes(WatchQueries(self), WatchQueries(self))
         self._current = _LaneThread(self._lanes.current)
         self._behind = _LaneThread(self._lanes.behind)
+        self._arrivals = Arrivals()
         self._deciding = threading.Lock()
         """Held by the thread that uses the lanes or `_check`."""
         self._progress_s = PROGRESS_S
@@ -109,7 +111,8 @@ class Watcher:
             if self._is_closed:  # Only now: `close` ends the watches that it finds.
                 raise closed_error()
             self._current.start(self._run)
-        self.wake()
+        self._arrivals.add(monotonic())
+        self._current.ring()
         return made
 
     def remove(self, watch: Watch) -> None:
@@ -117,7 +120,7 @@ class Watcher:
         self._watches.pop(id(watch), None)
 
     def wake(self) -> None:
-        """Make the watch thread rebuild its query, since a watch has started or resumed."""
+        """Make the watch thread rebuild its query, since a watch has resumed."""
         self._lanes.current.is_outdated = True
         self.ask_again()
 
@@ -212,12 +215,16 @@ class Watcher:
                 self._progress_s = min(2 * self._progress_s, PROGRESS_MAX_S) if own.queries.is_waiting else PROGRESS_S
                 request = lanes.ask_behind()
             else:
-                if lanes.current.must_regroup(len(self._watches)):
+                count = len(self._watches)
+                if self._arrivals.due_at(count) <= monotonic() or lanes.current.must_regroup(count):
                     lanes.current.is_outdated = False
+                    self._arrivals.clear()
                     lanes.regroup(self._present())
                     if lanes.has_apart:
                         self._behind.start(self._run)
                         self._behind.ring()
+                elif self._arrivals:
+                    own.ring()  # Look again once the bell is debounced.
                 request = lanes.current.ask()
             if request is not None:
                 self._check.advance()
