@@ -178,11 +178,13 @@ class ClusterReplaced(Unavailable):
     """
 
 
-class LockLost(Unavailable):
-    """The lock of a `once` was lost inside its block.
+class LockLost(ZraftError):
+    """A lock, a semaphore's slot or the lock of a `once` was lost inside its ``with`` block.
 
-    No success is recorded, so another program may repeat the work.
+    The block has run, perhaps beside another holder. A `once` records no success, so its work may be repeated.
     """
+
+    exit_code = 4
 
 
 class LockTimeout(ZraftError):

@@ -64,4 +64,4 @@ def connect(cluster: FakeCluster) -> Iterator[Callable[..., Client]]:
     yield make
     cluster.serve()
     for client in clients:
-        client.close()
+        client._caller.close()  # A test may leave writes that the cluster never answers.

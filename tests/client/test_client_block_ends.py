@@ -94,17 +94,6 @@ def test_condition_may_wait_inside_its_block(connect):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_generator_does_not_release_what_its_caller_has_acquired(connect, kind, caplog):
-    client = connect()
-    guard = KINDS[kind](client)
-    request = plain(guard)
-    next(request).release()
-    guard.acquire()
-    list(request)
-    assert tokens(client) == [guard.token] and STILL_HELD in caplog.text
-
-
-@pytest.mark.parametrize("kind", KINDS)
 def test_block_does_not_release_what_another_thread_has_acquired(connect, kind, caplog):
     client = connect()
     guard = KINDS[kind](client)
@@ -125,16 +114,6 @@ def test_block_does_not_release_what_a_child_task_has_acquired(cluster, kind):
             assert len(await client.kv.list("job/")) == 1
 
     asyncio.run(main())
-
-
-def test_exit_stack_does_not_release_what_was_acquired_after_its_function_returned(connect, caplog):
-    client = connect()
-    lock = client.lock("job", 600)
-    stack = ExitStack()
-    stack.enter_context(lock).release()
-    lock.acquire()
-    stack.close()
-    assert tokens(client) == [lock.token] and STILL_HELD in caplog.text
 
 
 def test_further_slot_outlasts_the_block_in_which_it_was_acquired(connect, caplog):

@@ -228,15 +228,6 @@ def test_wait_must_be_a_time(connect, kind):
             KINDS[kind](client, wait_s=wait_s)
 
 
-@pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("key", ["job/7", "job/last"])
-def test_wait_behind_a_key_without_a_lease_warns(connect, kind, key, caplog):
-    client = connect()
-    client.kv.put(key, b"data")
-    assert not KINDS[kind](client).acquire(0.05)
-    assert [(each.name, key in each.message) for each in caplog.records] == [("zraft.lock", True)]
-
-
 @pytest.mark.long
 @pytest.mark.medium
 @pytest.mark.parametrize("kind", LEASED)

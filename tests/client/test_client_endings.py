@@ -74,8 +74,9 @@ def test_close_gives_back_a_lock_behind_many_calls(cluster: FakeStore, connect, 
     client = connect()
     assert client.lock("job", 600).acquire()
     cluster.behaviour = lambda _, __, batch: SWALLOW if batch and b"slow" in batch.commands[0] else SERVE
-    puts = [client.kv.submit_put("slow", b"") for _ in range(3_000)]
-    client.close()
+    with pytest.raises(KeyError), client:
+        puts = [client.kv.submit_put("slow", b"") for _ in range(3_000)]
+        raise KeyError
     assert left(cluster) == (0, 0) and all(put.exception(0) for put in puts)
     assert "3000 commands that have no answer yet fail" in caplog.text
 
@@ -136,15 +137,6 @@ def test_exception_leaves_a_block_as_it_is_in_an_outage(
         raise SystemExit
     cluster.serve()
     cluster.wait_for(lambda: left(cluster) == (0, 0))
-
-
-def test_key_that_is_of_no_lock_is_named(connect, caplog) -> None:
-    client = connect()
-    with client.lock("job"):
-        assert not client.lock("job").acquire(0) and "waits for the key" not in caplog.text
-    client.kv.put("job/last", b"2026")
-    assert not client.lock("job").acquire(0.01)
-    assert caplog.text.count("lock job waits for the key job/last, which is not in its queue") == 1
 
 
 def test_nobody_waits_behind_a_key_of_his_own(cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,6 +15,7 @@ from tests.client.fake_store import FAILS, FakeStore, fake_store
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client
 from zraft.client import locks
+from zraft.client.lock_holders import SINGLETON, own_note
 from zraft.client.locks import Election
 from zraft.client.transactions import Delete
 from zraft.errors import InvalidRequest, Unavailable
@@ -181,7 +182,7 @@ def test_lost_place_is_no_turn(connect, threads, ahead: int) -> None:
     """The key of a program that waits is deleted. It takes none of those before it for its own, and leaves no lease."""
     client = connect()
     for number in range(2):
-        client.kv.put(f"job/x{number}", b"")
+        client.kv.put(f"job/x{number}/1", own_note(SINGLETON))  # A key without a lease, for which a lock waits.
     waiting = threads.submit(client.lock("job", 600).acquire)
     (lease,) = eventually("it is in line", lambda: [each.lease for each in client.kv.list("job/") if each.lease])
     client.kv.transaction(then=[Delete(f"job/{lease:x}"), Delete(f"job/x{ahead}", end="job0")])

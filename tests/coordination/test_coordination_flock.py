@@ -90,7 +90,8 @@ def test_lines_of_flock(client: Client, app: Cluster, words: str, code: int, sho
 def test_key_that_would_keep_a_job_from_ever_running_is_named(client: Client, app: Cluster) -> None:
     client.kv.put("backup/last", b"2026")
     code, shown = run(app, "ZRAFT lock -n backup echo ran")
-    assert code == 1 and shown.startswith("zraft: lock backup waits for the key backup/last") and shown.count("\n") == 1
+    assert code == 125 and shown.startswith("zraft: cannot use the lock backup: the key backup/last")
+    assert shown.count("\n") == 1
 
 
 def test_lock_that_is_taken(client: Client, app: Cluster) -> None:

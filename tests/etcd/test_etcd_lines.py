@@ -90,6 +90,15 @@ def test_repeated_call_keeps_the_place_of_the_first(three: Served, prefix: str) 
         assert caller.get(f"{name}/{int(lease):x}") == "again"
 
 
+def test_oldest_key_below_the_name_leads_whatever_it_is(three: Served, caller: Caller, prefix: str) -> None:
+    """This is etcd's rule. zraft's own elections refuse such a key."""
+    name = f"{prefix}web"
+    caller.call("kv/put", {"key": b64(f"{name}/eu/colour"), "value": b64("red")})
+    assert text_of(caller.call("election/leader", {"name": b64(name)})["kv"]["value"]) == "red"
+    with caller.open("election/observe", {"name": b64(name)}) as observed:
+        assert text_of(observed.next()["kv"]["value"]) == "red"
+
+
 def test_election_is_observed_and_handed_over(
     three: Served, caller: Caller, prefix: str, pool: ThreadPoolExecutor
 ) -> None:

@@ -352,7 +352,7 @@ def test_async_on_start_that_returns_gets_a_warning(zraft_config, caplog, given,
 
 
 @processes
-@pytest.mark.parametrize(("holder", "code"), [("key", 124), ("lock", 124), ("once", 0)])
+@pytest.mark.parametrize(("holder", "code"), [("key", 125), ("lock", 124), ("once", 0)])
 def test_once_without_waiting_succeeds_only_if_another_does_the_work(zraft_client, holder, code):
     """Users of Consul report names of locks that collide with plain keys."""
     with ExitStack() as stack:
@@ -362,4 +362,4 @@ def test_once_without_waiting_succeeds_only_if_another_does_the_work(zraft_clien
             stack.enter_context(getattr(zraft_client, holder)("report"))
         words = [sys.executable, "-m", "zraft", "once", "-n", "report", "--", "echo", "runs"]
         ended = subprocess.run(words, capture_output=True, text=True, check=False)
-    assert (ended.returncode, ended.stdout, "comes first" in ended.stderr) == (code, "", bool(code))
+    assert (ended.returncode, ended.stdout, "comes first" in ended.stderr) == (code, "", code == 124)

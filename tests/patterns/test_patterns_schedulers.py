@@ -23,7 +23,7 @@ from tests.support.ports import free_port
 from zraft import AsyncClient
 from zraft.contrib import celery, rounds
 from zraft.contrib.apscheduler import run_as_singleton
-from zraft.errors import OutcomeUnknown
+from zraft.errors import ConfigError, OutcomeUnknown
 
 pytestmark = pytest.mark.processes
 NEVER_TOO_LATE = {"timezone": "America/New_York", "job_defaults": {"misfire_grace_time": None, "coalesce": False}}
@@ -156,13 +156,20 @@ def test_entry_that_no_beat_can_send_does_not_end_the_turn(beat, caplog):
     assert caplog.text.count("Message Error") == 1 and "gives up" not in caplog.text
 
 
-def test_standby_of_another_project_warns_once_and_removed_entries_are_forgotten(beat, zraft_client, caplog):
+def test_standby_of_another_project_exits_unless_it_has_a_name(beat):
     until_idle(active := beat("a", "b"))
-    for names, warnings in (("bc", 0), ("x", 1)):
-        standby = beat(*names)
+    for standby in (beat("b", "c"), beat(), beat("x", settings={"zraft_beat_name": active._name})):
         eventually("it waits", lambda standby=standby: standby._job.was_standby)
-        assert {standby.tick() for _ in range(15)} == {0} and caplog.text.count("zraft_beat_name") == warnings
-        standby.close()
+        assert {standby.tick() for _ in range(15)} == {0}
+    standby = beat("x")
+    eventually("it waits", lambda: standby._job.was_standby)
+    assert {standby.tick() for _ in range(11)} == {0}, "the lock of a killed beat lasts for ten ticks"
+    with pytest.raises(ConfigError, match="zraft_beat_name"):
+        standby.tick()
+
+
+def test_removed_entries_are_forgotten(beat, zraft_client):
+    until_idle(active := beat("a", "b"))
     active.close()
     until_idle(beat("b"))
     assert {each.key.partition(b".runs/")[2] for each in zraft_client.kv.list()} == {

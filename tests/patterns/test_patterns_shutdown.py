@@ -64,5 +64,5 @@ def test_call_during_interpreter_shutdown_does_not_hang(zraft_config, made, call
 
 
 def test_warning_of_a_blocked_lock_needs_no_logging_configuration(zraft_client):
-    zraft_client.kv.put("orders/7", b"paid")
+    assert zraft_client.lock("orders/7").acquire()
     assert "waits for the key orders/7" in run("import zraft; zraft.Client().lock('orders').acquire(0)").stderr

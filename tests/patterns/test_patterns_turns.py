@@ -121,11 +121,6 @@ def test_block_that_has_released_its_slot_does_not_end_that_of_another(zraft_cli
     assert [each.slot for each in zraft_client.locks()] == [1]
 
 
-def test_other_number_of_slots_is_logged(zraft_client, caplog):
-    with zraft_client.semaphore("s", 2), zraft_client.semaphore("s", 3):
-        assert "has 3 slots here, and 2 on" in caplog.text
-
-
 def test_acquire_takes_the_arguments_of_threading(zraft_client):
     holder, other = zraft_client.lock("a"), zraft_client.lock("a")
     assert holder.acquire(blocking=False)

@@ -95,7 +95,7 @@ async def administer(client: zraft.AsyncClient) -> None:
     await client.catalog.broker.change(1, colour="red")  # call-arg
     await client.escort.move(1)  # call-arg
     client.members.list()  # unused-coroutine
-    assert issubclass(zraft.LockLost, zraft.Unavailable) and issubclass(zraft.ClusterReplaced, zraft.Unavailable)
+    assert issubclass(zraft.LockLost, zraft.ZraftError) and issubclass(zraft.ClusterReplaced, zraft.Unavailable)
     zraft.Clinet()  # attr-defined
 """
 

@@ -203,7 +203,7 @@ class AsyncClient:
         return AsyncSemaphore(self._part.semaphore(name, slots, ttl_s, wait_s=wait_s))
 
     async def close(self) -> None:
-        """Close the session, fail all calls in flight and release all resources."""
+        """Close the client as `Client.close` does. A call that another task still awaits fails."""
         await close_in_thread(self._part.close)
 
     async def __aenter__(self) -> Self:
@@ -213,7 +213,7 @@ class AsyncClient:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         with leaving():
-            await self.close()
+            await (self.close() if error is None else close_in_thread(self._part._caller.close))
         if error is None:
             self._part._caller.raise_unread_error()
 

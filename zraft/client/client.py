@@ -199,7 +199,8 @@ class Client:
         With `wait_s`, a ``with`` statement raises `LockTimeout` if the lock is not free in that time; `acquire` ignores
         it. If no node answers, you get the usual error after the client's `timeout_s` instead.
 
-        If the release fails at the end of a block, the client logs that and keeps trying; the block raises nothing.
+        A block ends with `LockLost` if the lock was lost, unless `Lock.lost` has already told you so. If only the
+        release fails, the client logs that and keeps trying.
         """
         return Lock(self._caller, name, ttl_s, wait_s=wait_s)
 
@@ -315,9 +316,11 @@ class Client:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._caller.has_left_block = True
-        self.close()
         if error is None:
+            self.close()
             self._caller.raise_unread_error()
+        else:
+            self._caller.close()
 
     @property
     def limits(self) -> Limits | None:
@@ -455,11 +458,16 @@ class Client:
         return self._caller.topology()
 
     def close(self) -> None:
-        """Stop singletons, release locks and elections, fail all calls in flight, and free all resources.
+        """Stop singletons, wait for submitted writes, release locks and elections, and free all resources.
 
-        Other leases are left to expire. If no node answers, this takes about 2 s, and the locks expire too.
+        The wait for the writes lasts at most `timeout_s`. All other calls in flight fail. Other leases are left to
+        expire. If no node answers, the release takes about 2 s, and the locks expire too.
+
+        Once the client is closed, this raises the first error of a submitted write that you have not read from its
+        future, or else `OutcomeUnknown` if such a write is unfinished. The end of a ``with`` block does the same,
+        unless the block raises: then it does not wait.
         """
-        self._caller.close()
+        self._caller.close(finishes_writes=True)
 
 
 def _of_variables() -> Config | None:

@@ -110,7 +110,7 @@ class BlockingMethod(RemoteMethod):
 
     def submit(self, /, *arguments: Any, **options: Any) -> Future[Any]:
         """Send the command or query to the cluster, and return a future at once."""
-        return self._caller.submit(self._call(arguments, options))
+        return self._caller.submit_for_program(self._call(arguments, options))
 
     def watch(self, /, *arguments: Any, **options: Any) -> Any:
         """Return the answers of a query as they change, to iterate over or to wait for."""

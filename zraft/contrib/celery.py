@@ -15,7 +15,6 @@ import copy
 import logging
 import threading
 import traceback
-from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
 from typing import Any
@@ -30,7 +29,7 @@ from zraft.client.client import Client
 from zraft.client.patterns.singleton import Singleton
 from zraft.contrib.key_names import key_for
 from zraft.contrib.rounds import Rounds
-from zraft.errors import Unavailable, ZraftError
+from zraft.errors import ConfigError, Unavailable, ZraftError
 from zraft.wire.decoding import from_json
 
 LOOK_S = 1.0
@@ -41,6 +40,8 @@ _TIMEOUTS = {"redis": ("socket_timeout", "socket_connect_timeout"), "amqp": ("re
 """The names of the timeout options, by the driver of the broker."""
 _COMPARE_EVERY = 3
 """After how many ticks a standby compares its schedule with that of the active beat."""
+_MISMATCHES_MAX = 4
+"""After how many mismatches in a row a standby exits. They take longer than the lock of a killed beat lasts."""
 _BUILT_IN = "celery.backend_cleanup"
 """The entry that Celery adds to the schedule of every project."""
 _SUFFIX_BYTES = 40
@@ -132,6 +133,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         if not self._started.wait(LOOK_S):
             self._compare_schedules()
             return 0
+        self._mismatches = 0
         if not self._job.is_active or self._rounds.obstacle(token := self._job.token):
             return LOOK_S
         self._rounds.begin(token)
@@ -195,23 +197,27 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             ignore_errors(connection, connection.release)
 
     def _compare_schedules(self) -> None:
-        """Warn once if the active beat has none of this beat's entries.
+        """Raise `ConfigError` if this beat has the default name, and the active one has none of its entries.
 
-        The warning comes at the second mismatch in a row, since a new active beat needs one round to store its entries.
+        The active beat then belongs to another project, so this one would never send its tasks.
         """
+        if self.app.conf.get("zraft_beat_name") or self._job is None or not self._job.was_standby:
+            return
         self._standby_ticks += 1
-        if self._standby_ticks % _COMPARE_EVERY or self._job is None or not self._job.was_standby:
+        if self._standby_ticks % _COMPARE_EVERY:
             return
         own = {self._key(name) for name in self.schedule if name != _BUILT_IN}
-        with suppress(ZraftError):  # The singleton reports an outage.
-            is_foreign = own and own.isdisjoint(each.key for each in self._client.kv.list(self._key("")))
-            if is_foreign and self._mismatches == 1:
-                _log.warning(
-                    "beat: sends nothing, as the standby of %s, whose schedule has no entry in common with this one;"
-                    " if that is another project, set zraft_beat_name",
-                    self._name,
-                )
-            self._mismatches = self._mismatches + 1 if is_foreign else 0
+        try:
+            is_foreign = bool(own) and own.isdisjoint(each.key for each in self._client.kv.list(self._key("")))
+        except ZraftError:  # The singleton reports an outage.
+            is_foreign = False
+        self._mismatches = self._mismatches + 1 if is_foreign else 0
+        if self._mismatches >= _MISMATCHES_MAX:
+            raise ConfigError(
+                f"this beat would send nothing: the active beat of {self._name} has no entry in common with it; "
+                "give each project a zraft_beat_name of its own, or, if both are of one project, "
+                f'set zraft_beat_name = "{self._name}"'
+            )
 
     def close(self) -> None:
         """Hand over to a standby."""

@@ -62,7 +62,7 @@ class Backend:
 
     def close(self) -> None:
         """Fail all requests in flight."""
-        self.client.close()
+        self.client._caller.close()  # No request is left that waits for its write.
         asyncio.run(self.store.close())
         self._threads.shutdown(wait=False, cancel_futures=True)
         self._connections.close()

@@ -4,6 +4,7 @@
 * `arguments` checks the arguments of calls to a user's state machine.
 * `pages` reads a long range of keys in several queries.
 * `call` has one command or query, which is also the `future` of its result.
+* `submitted` keeps track of the writes whose futures the program has, until their client ends.
 * `on_behalf` adds the user of a gateway to a call.
 * `caller` runs the work in a thread.
 * `awaiting` runs it in an asyncio task, which `mailbox` wakes.

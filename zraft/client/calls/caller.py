@@ -16,6 +16,7 @@ from typing import Any, cast
 
 from zraft.client.calls.call import Call
 from zraft.client.calls.operations import Result, Wait, Work
+from zraft.client.calls.submitted import SubmittedWrites
 from zraft.client.patterns.servers import warn_of_uwsgi
 from zraft.client.transport.connection import Connection, closed_error
 from zraft.client.transport.keepalive import LeaseKeeper
@@ -24,6 +25,7 @@ from zraft.client.watching.watcher import Watcher
 from zraft.config import Limits
 from zraft.errors import Unavailable, ZraftError
 from zraft.keys import Keyring
+from zraft.system.clock import monotonic
 from zraft.system.host import this_process
 
 
@@ -36,6 +38,7 @@ class _Connected:
         self.connection = connection
         self.keeper = LeaseKeeper(connection)
         self.watcher = Watcher(connection)
+        self.writes = SubmittedWrites(connection.timeout_s)
         self.closing_first: list[Callable[[], None]] = []
         self.unread_errors: dict[object, ZraftError] = {}
 
@@ -151,6 +154,21 @@ class Caller:
         # This is `self.connection.submit(call)`, with two function calls less in the usual case.
         return (self._by_process.get(this_process()) or self._own()).connection.submit(call)
 
+    def submit_for_program(self, call: Call[Result]) -> Future[Result]:
+        """Send a call whose future the program gets. If it is a write, `close` waits for it and reports its error."""
+        own = self._by_process.get(this_process()) or self._own()
+        if call.source is not None:
+            return own.connection.submit(call)
+        writes = call.submitted_in = own.writes
+        if not writes.is_in_use:
+            writes.begin()
+        try:
+            writes.unfinished.add(call)
+            return own.connection.submit(call)
+        except BaseException:  # The program gets this error in place of a future.
+            writes.unfinished.discard(call)
+            raise
+
     def wait(self, future: Future[Result]) -> Result:
         """Wait for a future of this client and return its result."""
         return cast(Result, self.connection.wait(future))
@@ -177,18 +195,32 @@ class Caller:
                     resume = work.throw
                     outcome = error
 
-    def close(self) -> None:
-        """Release the locks, fail all calls in flight, and free the client's resources in this process."""
+    def close(self, *, finishes_writes: bool = False) -> None:
+        """Release the locks, fail all calls in flight, and free the client's resources in this process.
+
+        With `finishes_writes`, first wait for the writes that the program has submitted, and in the end raise the error
+        that `SubmittedWrites.end` returns.
+        """
         if sys.is_finalizing():  # Python has stopped the threads that would do this.
             return
         own = self._by_process.get(this_process())
-        callbacks = () if own is None else own.closing_first.copy()
-        for close in callbacks:
+        if own is None:
+            self._is_open = False
+            return
+        for close in own.closing_first.copy():
             close()
-        was_open = self._is_open
-        self._is_open = False
-        if was_open and own is not None:
-            own.close()
+        error = None
+        try:
+            if finishes_writes and self._is_open and not own.connection.is_inside_loop:
+                own.writes.wait(monotonic())
+        finally:
+            was_open = self._is_open
+            self._is_open = False
+            if was_open:
+                error = own.writes.end()
+                own.close()
+        if finishes_writes and error is not None:
+            raise error
 
     def __reduce__(self) -> tuple[type["Caller"], tuple[Any, ...]]:
         return Caller, self._arguments()

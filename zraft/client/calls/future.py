@@ -74,14 +74,25 @@ class QuickFuture(Future[Result]):
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """Wait until the future is done; return its error, or None if it has a result."""
-        return self._exception if self._state == FINISHED else super().exception(timeout)
+        error = self._exception if self._state == FINISHED else super().exception(timeout)
+        if error is not None:
+            self._note_error_read()
+        return error
 
     def result(self, timeout: float | None = None) -> Result:
         """Wait until the future is done; return its result, or raise its error."""
         if self._state == FINISHED and self._exception is None:
             result: Result = self._result
             return result
-        return super().result(timeout)
+        try:
+            return super().result(timeout)
+        except BaseException as error:
+            if error is self._exception:
+                self._note_error_read()
+            raise
+
+    def _note_error_read(self) -> None:
+        """Do nothing. A subclass learns here that the consumer has got the error."""
 
     def add_done_callback(self, fn: Callable[[Future[Result]], object]) -> None:
         """Call `fn` with this future when it is done; at once if it is done already."""

@@ -54,7 +54,7 @@ def submitting(
     shown = inspect.signature(blocking)
 
     def submit(self: Any, /, *arguments: Any, **options: Any) -> Any:
-        return self._caller.submit(build(self, *arguments, **options))
+        return self._caller.submit_for_program(build(self, *arguments, **options))
 
     submit.__name__ = submit.__qualname__ = f"submit_{blocking.__name__}"
     submit.__doc__ = f"Like `{blocking.__name__}`, but return a future at once."
@@ -66,6 +66,15 @@ def submitting(
 def described(method: Callable[Parameters, Result]) -> Callable[Parameters, Any]:
     """Return the undecorated form of a bound `operation`, which builds its `Call` or `Program` without running it."""
     return functools.partial(method.build, method.__self__)  # type: ignore[attr-defined]
+
+
+def in_background(method: Callable[Parameters, Result]) -> Callable[Parameters, Future[Result]]:
+    """Return the ``submit_`` variant of a bound `operation` for zraft's own writes, which `Client.close` ignores."""
+
+    def submit(*arguments: Any, **options: Any) -> Any:
+        return method.__self__._caller.submit(described(method)(*arguments, **options))  # type: ignore[attr-defined]
+
+    return submit
 
 
 def steps(method: Callable[Parameters, Result]) -> Callable[Parameters, Program[Result]]:

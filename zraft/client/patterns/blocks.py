@@ -6,8 +6,9 @@ or else by the `contextvars` context in which it began; or else by being the onl
 is released until all candidates have ended, since a guess could free what another block still uses.
 
 A program may release inside a block, which is then *vacant*, and call `acquire` again. The block's end releases that
-hold too, if the same thread or task has acquired it. In a generator that proves nothing, since its thread or task also
-runs other code meanwhile. A hold that may belong to other code is kept, with a warning.
+hold too, if the same thread or task has acquired it. In a generator or an exit stack that proves nothing, since the
+thread or task also runs other code meanwhile, so there `acquire` is refused. What another thread or task has acquired
+is kept, with a warning.
 """
 
 import logging
@@ -18,6 +19,7 @@ from types import SimpleNamespace
 from typing import Any, Generic, TypeVar
 
 from zraft.client.patterns.call_sites import CallSite
+from zraft.errors import InvalidRequest
 from zraft.system.host import this_process
 
 Held = TypeVar("Held")
@@ -29,8 +31,8 @@ _UNIDENTIFIED = (
     "use it directly in a with statement, or create one object for each block"
 )
 _STILL_HELD = (
-    "%s %s is still held after a with block that had released it: the block is in a generator or an exit stack, "
-    "or another thread or task has called acquire(); whoever has called acquire() must call release()"
+    "%s %s is still held after a with block that had released it; "
+    "the thread or task that has called acquire() must call release()"
 )
 
 
@@ -89,12 +91,25 @@ class OpenBlocks(Generic[Held]):
                 self._open.pop(each, None)
 
     def own_vacant_block(self) -> Block[Held] | None:
-        """Return the newest block of the calling thread or task that holds nothing any more, unless it can yield."""
+        """Return the newest block of the calling thread or task that holds nothing any more, for an `acquire`.
+
+        Raises
+        ------
+        InvalidRequest
+            The end of that block could not release a new hold.
+        """
         if not self._open:
             return None
         with self._mutex:
-            in_functions = (each for each in self._vacant() if each.site is not None and not each.site.is_in_generator)
-            return next((each for each in in_functions if each.began_in_this_context()), None)
+            here = (each for each in self._vacant() if each.site is not None and each.process == this_process())
+            block = next((each for each in here if each.began_in_this_context()), None)
+        if block is not None and block.site is not None and block.site.is_open_ended:
+            raise InvalidRequest(
+                f"cannot acquire the {self._kind} {self._name} again in a with block that has released it: "
+                "behind a generator, @contextmanager or ExitStack, it would stay held after the block; "
+                "end the block, and begin a new one"
+            )
+        return block
 
     def acquired(self, held: Held, own_block: Block[Held] | None) -> None:
         """Record the result of an `acquire`. `own_block` is what `own_vacant_block` returned before it."""

@@ -23,6 +23,7 @@ class CallSite(NamedTuple):
     instruction: int
     callback: object = None
     """If an exit stack makes the call: what identifies its callback, even after `pop_all`; see `exit_callbacks`."""
+    is_exit_stack: bool = False
     wrapper: int | None = None
     """The id of the context manager that passes the call on, if any."""
     outer: "CallSite | None" = None
@@ -57,10 +58,10 @@ class CallSite(NamedTuple):
         return self.code is other.code and self.instruction == other.instruction
 
     @property
-    def is_in_generator(self) -> bool:
-        """Whether the caller can yield, so that unrelated code runs in its thread or task while the block is open."""
+    def is_open_ended(self) -> bool:
+        """Whether unrelated code may run in the block's thread or task: the caller is a generator, or an exit stack."""
         is_generator = bool(self.code.co_flags & _GENERATOR_FLAGS)
-        return is_generator or (self.outer is not None and self.outer.is_in_generator)
+        return is_generator or self.is_exit_stack or (self.outer is not None and self.outer.is_open_ended)
 
 
 def call_site(lookup: object, depth: int) -> CallSite | None:
@@ -85,5 +86,5 @@ def _site_of(frame: FrameType | None, lookup: object) -> CallSite | None:
         return site
     receiver = frame.f_locals.get(code.co_varnames[0])
     if isinstance(receiver, contextlib.ExitStack | contextlib.AsyncExitStack):
-        return site._replace(callback=lookup)
+        return site._replace(callback=lookup, is_exit_stack=True)
     return site._replace(wrapper=id(receiver), outer=_site_of(frame.f_back, None))

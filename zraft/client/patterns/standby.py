@@ -64,6 +64,10 @@ class StandbyWaiter(Waiter):
         is_handed_over = entry.deadline_ms and re.fullmatch(rb"[0-9a-f]+", entry.key.removeprefix(self.prefix))
         return not is_handed_over and super()._is_foreign(entry)
 
+    def _check_foreign_key(self, entry: KeyValue) -> None:
+        """Only warn: a standby starts the work as soon as the key is gone."""
+        self._warn_of_foreign_key(entry.key)
+
     def _before_waiting(self, attempt: Attempt) -> Program[None]:
         """Report the lock holder, and start the `Reaper` if it has not been started and this system allows one."""
         own = own_identity() if self._reaper is None else None

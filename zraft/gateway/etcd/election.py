@@ -2,6 +2,8 @@
 
 from contextlib import aclosing
 
+from zraft.client.asynchronous import AsyncElection
+from zraft.client.locks import Election
 from zraft.client.transactions import Delete, Put
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.failures import Code, Failure
@@ -9,6 +11,7 @@ from zraft.gateway.etcd.fields import entry_of, lease_of
 from zraft.gateway.etcd.lock_queue import still_there
 from zraft.gateway.etcd.service import Call, Kind, Send, Service
 from zraft.gateway.users import Right
+from zraft.machines.kv.commands import KeyValue
 
 service = Service("v3electionpb.Election")
 
@@ -45,7 +48,7 @@ async def resign(call: Call, request: pb.ResignRequest) -> pb.Done:
 @service.method("Leader", "election/leader", pb.LeaderRequest, Right.READ)
 async def leader(call: Call, request: pb.LeaderRequest) -> pb.LeaderResponse:
     """Return the entry of the leader."""
-    entry, revision = await call.member.store.election(request.name).first()
+    entry, revision = await _election(call, request.name).first()
     if entry is None:
         raise Failure(Code.UNKNOWN, "election: no leader")
     return pb.LeaderResponse(header=call.member.header(revision), kv=entry_of(entry))
@@ -54,10 +57,21 @@ async def leader(call: Call, request: pb.LeaderRequest) -> pb.LeaderResponse:
 @service.method("Observe", "election/observe", pb.LeaderRequest, Right.READ, Kind.STREAM)
 async def observe(call: Call, request: pb.LeaderRequest, send: Send) -> None:
     """Send the entry of the leader, now and after each change."""
-    async with aclosing(call.member.store.election(request.name).leaders()) as leaders:
+    async with aclosing(_election(call, request.name).leaders()) as leaders:
         async for entry, revision in leaders:
             if entry is not None:
                 await send(pb.LeaderResponse(header=call.member.header(revision), kv=entry_of(entry)))
+
+
+class _Election(Election):
+    """An election by etcd's rule: the oldest key below the name leads, whatever has written it."""
+
+    def _check_leader(self, entry: KeyValue) -> None:
+        """Accept any key."""
+
+
+def _election(call: Call, name: bytes) -> AsyncElection:
+    return AsyncElection(_Election(call.member.store._part._caller, name, ttl_s=0))  # It never campaigns.
 
 
 def _leader_of(request: pb.ProclaimRequest | pb.ResignRequest) -> pb.LeaderKey:
