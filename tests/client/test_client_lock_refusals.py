@@ -12,7 +12,7 @@ from tests.client.block_guards import KINDS, Wrapper, plain, tokens
 from tests.client.fake_store import fake_store_for_once
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, LockLost
-from zraft.client import leases
+from zraft.client import leases, locks
 from zraft.client.lock_holders import SINGLETON, own_note
 from zraft.errors import InvalidRequest, Unavailable
 from zraft.system.clock import boot_ms
@@ -56,6 +56,14 @@ def test_block_raises_before_a_watch_has_shown_the_loss(cluster, connect, kind):
     client = connect()
     with cluster.untold(), pytest.raises(LockLost), KINDS[kind](client) as held:
         client.kv.delete(held.holder.key)
+
+
+def test_lease_that_expires_during_the_release_is_no_loss(cluster, connect, monkeypatch):
+    """The key is gone when the release arrives, and its answer comes after the lease's end."""
+    client = connect()
+    with cluster.untold(), client.lock("job", 600) as lock:
+        client.kv.delete(lock.holder.key)
+        monkeypatch.setattr(locks, "boot_ms", lambda: boot_ms() + 600_000)
 
 
 @each_kind

@@ -16,7 +16,7 @@ from tests.client.fake_cluster import SERVE, SWALLOW
 from tests.client.fake_store import FAILS, fake_store
 from tests.support.awaiting import PATIENCE_S
 from zraft import AsyncClient, Client
-from zraft.client.calls.operations import in_background
+from zraft.client.calls.call import disowned
 from zraft.client.transport import connection
 from zraft.errors import InvalidRequest, OutcomeUnknown, TooLarge, Unavailable
 from zraft.machines.kv.commands import Put, encode
@@ -145,12 +145,13 @@ def test_end_ignores_all_but_the_pending_writes_of_the_program(cluster, connect,
     with connect(timeout_s=600) as client:
         lock = client.lock("job", 600)
         lock.acquire()
+        wait([disowned(client.submit_command("missing", b""))], PATIENCE_S)
         with pytest.raises(TooLarge):
             client.submit_command("kv", bytes(BATCH_BYTES_MAX))
         cluster.behaviour = lambda *_: SWALLOW
         lock._end_in_background(lock.holder)
         cluster.wait_for(lambda: client._caller.connection._session._writing)
-        in_background(client.kv.put)("own", b"")
+        disowned(client.kv.submit_put("own", b""))
         client.kv.submit_get("a")
         assert client.kv.submit_put("a", b"").cancel()
 

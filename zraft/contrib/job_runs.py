@@ -14,7 +14,7 @@ import msgspec
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
-from zraft.client.calls.operations import in_background
+from zraft.client.calls.call import disowned
 from zraft.client.client import Client
 from zraft.contrib.key_names import key_for
 from zraft.machines.kv.commands import LEASE_S_MAX, KeyValue
@@ -110,9 +110,8 @@ class Records:
         ttl_s = UNLIMITED_GRACE_S + KEPT_S
         entries = kv.list(self._prefix)
         without_ttl = [each for each in entries if not each.deadline_ms]
-        submit = in_background(kv.compare_and_set)
-        writes = [submit(each.key, each.value, each.value, ttl_s=ttl_s) for each in without_ttl]
-        for write in writes:
+        writes = [kv.submit_compare_and_set(each.key, each.value, each.value, ttl_s=ttl_s) for each in without_ttl]
+        for write in [*map(disowned, writes)]:
             write.result()
         return {each.key: each for each in entries}
 
@@ -126,7 +125,7 @@ class Records:
         until_next_s = (next_run - run.at).total_seconds()
         ttl_s = min(until_next_s + (job.misfire_grace_time or UNLIMITED_GRACE_S) + KEPT_S, LEASE_S_MAX)
         revision = None if entry is None else entry.mod_revision
-        return in_background(self._client.kv.compare_and_set)(key, revision, msgspec.json.encode(run), ttl_s=ttl_s)
+        return disowned(self._client.kv.submit_compare_and_set(key, revision, msgspec.json.encode(run), ttl_s=ttl_s))
 
 
 def arguments_checksum(job: Any) -> int:

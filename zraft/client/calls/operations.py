@@ -68,15 +68,6 @@ def described(method: Callable[Parameters, Result]) -> Callable[Parameters, Any]
     return functools.partial(method.build, method.__self__)  # type: ignore[attr-defined]
 
 
-def in_background(method: Callable[Parameters, Result]) -> Callable[Parameters, Future[Result]]:
-    """Return the ``submit_`` variant of a bound `operation` for zraft's own writes, which `Client.close` ignores."""
-
-    def submit(*arguments: Any, **options: Any) -> Any:
-        return method.__self__._caller.submit(described(method)(*arguments, **options))  # type: ignore[attr-defined]
-
-    return submit
-
-
 def steps(method: Callable[Parameters, Result]) -> Callable[Parameters, Program[Result]]:
     """Wrap a bound `operation` for use inside another `Program`: ``yield from steps(kv.get)("a")``."""
 
