@@ -19,8 +19,8 @@ from tests.replicated.changing import Changing
 from tests.replicated.holders import call, holding
 from zraft.errors import InvalidRequest, WrongArgument
 from zraft.machines.replicated.adapter import Adapter
-from zraft.machines.user.versions import common
 from zraft.machines.schemas import CHECKS, LIMITS_OF, missing_from
+from zraft.machines.user.versions import common
 
 
 @dataclasses.dataclass
