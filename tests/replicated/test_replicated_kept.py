@@ -145,3 +145,10 @@ def test_snapshot_opens_after_the_module_has_lost_the_class(monkeypatch, changed
     (other := Adapter(Shop)).restore(saved)
     assert other.state.things["a"] == {"colours": ["red"], "point": (1,)}
     assert "the Drawing in Shop.things" in other.flat_warning.text and not missing_from(other.schema, node.schema)
+
+
+def test_record_in_a_field_of_a_kept_record_needs_no_import(monkeypatch):
+    line = dataclasses.make_dataclass("Line", [("amount", int)])
+    bill = dataclasses.make_dataclass("Bill", [("lines", list[line])])
+    monkeypatch.setitem(globals(), "Bill", bill)
+    assert restored(shop(bill([line(1)]))).state.things["a"] == bill([line(1)])
