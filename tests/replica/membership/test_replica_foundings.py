@@ -145,8 +145,9 @@ def test_one_shared_node_without_entries_relates_no_foundings():
 
 
 @pytest.mark.parametrize("kind", [PreVote, RequestVote])
-def test_shared_node_gives_the_first_founding_no_vote(kind):
-    nodes, survivor, shared = sharing_a_node(1, snapshot_bytes=1 << 20)
+@pytest.mark.parametrize(("writes", "snapshot_bytes"), [(1, 1 << 20), (40, 1 << 10)], ids=["whole", "compacted"])
+def test_shared_node_gives_the_first_founding_no_vote(kind, writes, snapshot_bytes):
+    nodes, survivor, shared = sharing_a_node(writes, snapshot_bytes=snapshot_bytes)
     nodes.kill(*(id for id in nodes.ids if id != shared))
     nodes.run(LONG_MS)
     before = nodes.log_of(shared)

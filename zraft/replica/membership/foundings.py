@@ -16,6 +16,7 @@ nothing since. Nothing of this is stored: a node without a quorum of its own fou
 
 A node that was registered while it was empty may help to found another cluster, and is then registered in both. It has
 kept its term, so the two logs begin in different terms. Such logs are not related, which shows until one is compacted.
+So it also gives no vote to a voter that its own founding has not registered, unless they share enough other voters.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -142,13 +143,18 @@ class Foundings:
             return True
         if self._began_otherwise(message.first_term):
             return False
-        if message.registered_as == raft.settings.disk_id:
+        if message.registered_as == raft.settings.disk_id and not self._may_be_survivor(source):
             return True
         if not raft.log.last_index:
             if message.registered_as and not message.is_founding:
                 self._learn_of_cluster(now, has_lost_data=True)
             return True
         return message.disk_ids is None or self._is_related(message.disk_ids)
+
+    def _may_be_survivor(self, node: NodeId) -> bool:
+        """Return whether a voter has never answered this node's founding, and so may have the data of another."""
+        own = self._raft.memberships.current
+        return node in own.voters and node not in own.disk_ids and self._has_data
 
     def _learn_of_cluster(self, now: float, *, has_lost_data: bool) -> None:
         """Keep this node from founding a cluster, if it is empty."""
