@@ -8,6 +8,7 @@ from tests.client.fake_store import fake_store
 from tests.support.awaiting import PATIENCE_S
 from zraft.client.watching import watch_arrivals
 from zraft.client.watching.watch_arrivals import Arrivals
+from zraft.system.clock import monotonic
 
 cluster = pytest.fixture(fake_store)
 
@@ -27,14 +28,16 @@ def test_rebuilds_grow_in_proportion_to_the_watches():
     assert all(rebuilt(count, 0.000_3) < 4 * count for count in (1_000, 10_000))
 
 
-def test_single_watch_joins_soon_and_many_within_a_second():
+def test_single_watch_joins_soon_and_many_after_a_bounded_pause():
     arrivals = Arrivals()
     assert arrivals.due_at(10_000) == inf
-    arrivals.add(7.0)
+    assert arrivals.add(7.0)
     assert arrivals.due_at(10_000) == pytest.approx(7.05)
     for _ in range(100):
-        arrivals.add(7.01)
-    assert arrivals.due_at(100_000) == 8.0
+        assert not arrivals.add(7.5)
+    assert arrivals.due_at(100_000) == 7.75
+    arrivals.add(8.9)
+    assert arrivals.due_at(100_000) == 9.0
 
 
 def test_older_watches_go_on_while_a_new_one_waits_and_misses_nothing(connect, monkeypatch):
@@ -43,7 +46,7 @@ def test_older_watches_go_on_while_a_new_one_waits_and_misses_nothing(connect, m
     kv.put("a", b"1")
     assert older.take(PATIENCE_S)
     with monkeypatch.context() as patch:
-        patch.setattr(watch_arrivals.Arrivals, "due_at", lambda *_: inf)
+        patch.setattr(watch_arrivals.Arrivals, "due_at", lambda *_: monotonic() + 0.01)
         newer = kv.watch("a")
         kv.put("a", b"2")
         assert older.take(PATIENCE_S) and not newer.has_news

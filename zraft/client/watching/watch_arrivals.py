@@ -9,9 +9,11 @@ from math import inf
 
 REBUILD_EACH_S = 5e-6
 """About what a rebuild costs for each open watch."""
-REBUILDS_MAX = 25
-"""Each new watch lengthens the pause by the time of one rebuild, up to this number. So a single one joins soon."""
-PAUSE_MAX_S = 1.0
+QUIET_MAX_S = 0.25
+"""New watches join once no other has begun for the time of one rebuild for each of them, or for this time."""
+PAUSE_EACH_S = 5e-4
+"""While more keep coming, they wait for this time for each open watch, and at most for `PAUSE_MAX_S`."""
+PAUSE_MAX_S = 2.0
 
 
 class Arrivals:
@@ -20,18 +22,17 @@ class Arrivals:
     def __init__(self) -> None:
         self._times: list[float] = []
 
-    def __bool__(self) -> bool:
-        return bool(self._times)
-
-    def add(self, now: float) -> None:
-        """Record that a watch has begun."""
+    def add(self, now: float) -> bool:
+        """Record that a watch has begun; return whether it is the first since the last rebuild."""
         self._times.append(now)
+        return self._times[:1] == [now]
 
     def due_at(self, count: int) -> float:
-        """Return when to rebuild the query, given `count` open watches."""
+        """Return when to rebuild the query, given `count` open watches. Further watches can only delay that."""
         if not self._times:
             return inf
-        return self._times[0] + min(min(len(self._times), REBUILDS_MAX) * count * REBUILD_EACH_S, PAUSE_MAX_S)
+        quiet_s = min(len(self._times) * count * REBUILD_EACH_S, QUIET_MAX_S)
+        return min(self._times[-1] + quiet_s, self._times[0] + min(count * PAUSE_EACH_S, PAUSE_MAX_S))
 
     def clear(self) -> None:
         """Forget the new watches. Call this before listing the watches for a rebuild."""

@@ -3,6 +3,8 @@
 The `monitor` is a second socket, on which ZeroMQ reports a broken connection; `take_reports` returns whether it has.
 """
 
+from collections.abc import Callable, Collection
+
 from zraft.errors import Unavailable
 from zraft.system.clock import monotonic
 from zraft.system.descriptors import Bell
@@ -53,8 +55,12 @@ class WatchLink(Channel):
                 raise Unavailable("the node does not answer")
         return self.is_transferring()
 
-    def answer(self, silence_s: float, *, hears_bell: bool, watches: int = 0) -> Reply | None:
+    def answer(
+        self, silence_s: float, *, hears_bell: bool, watches: int = 0, due_in: Callable[[], float | None] = lambda: None
+    ) -> Reply | None:
         """Return the next reply; with `hears_bell`, None if the bell rings first. `watches` scales the debounce time.
+
+        `due_in` returns the time until the query must change, if known. The end of that time counts as a ring.
 
         Raises
         ------
@@ -64,7 +70,9 @@ class WatchLink(Channel):
         sources: tuple[Socket | int, ...] = (self.socket, self.monitor)
         if hears_bell:
             sources += (self._bell.fileno(),)
-        while (ready := readable(sources, silence_s)) or self.is_transferring():
+        while (
+            ready := self._ready(sources, silence_s, due_in if hears_bell else lambda: None)
+        ) or self.is_transferring():
             if self.socket in ready:
                 if (reply := self.receive()) is None:
                     raise Unavailable(str(self.mistake))
@@ -75,6 +83,19 @@ class WatchLink(Channel):
                 debounce(self._bell, watches)
                 return None
         raise Unavailable("the node does not answer")
+
+    def _ready(
+        self, sources: tuple[Socket | int, ...], within_s: float, due_in: Callable[[], float | None]
+    ) -> Collection[object]:
+        """Return the sources that become readable in time; ring the bell once `due_in` returns 0."""
+        while (left_s := due_in()) is not None and left_s < within_s:
+            if left_s == 0:
+                self._bell.ring()
+                break
+            if ready := readable(sources, left_s):
+                return ready
+            within_s -= left_s
+        return readable(sources, within_s)
 
 
 def debounce(bell: Bell, watches: int = 0) -> None:

@@ -111,8 +111,8 @@ class Watcher:
             if self._is_closed:  # Only now: `close` ends the watches that it finds.
                 raise closed_error()
             self._current.start(self._run)
-        self._arrivals.add(monotonic())
-        self._current.ring()
+        if self._arrivals.add(monotonic()):
+            self._current.ring()
         return made
 
     def remove(self, watch: Watch) -> None:
@@ -188,7 +188,8 @@ class Watcher:
             request = None if topology is None else self._next_request(own)
             if request is None or topology is None:
                 # Sleep until a watch needs a query. Nothing rings when the topology becomes known, so poll for that.
-                _sleep(bell, None if topology is not None else AGAIN_S)
+                idle_s = self._until_rebuild_s() if own is self._current else None
+                _sleep(bell, idle_s if topology is not None else AGAIN_S)
                 continue
             if link is None:
                 endpoints = [*topology.endpoints.values()]
@@ -215,20 +216,22 @@ class Watcher:
                 self._progress_s = min(2 * self._progress_s, PROGRESS_MAX_S) if own.queries.is_waiting else PROGRESS_S
                 request = lanes.ask_behind()
             else:
-                count = len(self._watches)
-                if self._arrivals.due_at(count) <= monotonic() or lanes.current.must_regroup(count):
+                if self._until_rebuild_s() == 0 or lanes.current.must_regroup(len(self._watches)):
                     lanes.current.is_outdated = False
                     self._arrivals.clear()
                     lanes.regroup(self._present())
                     if lanes.has_apart:
                         self._behind.start(self._run)
                         self._behind.ring()
-                elif self._arrivals:
-                    own.ring()  # Look again once the bell is debounced.
                 request = lanes.current.ask()
             if request is not None:
                 self._check.advance()
         return request
+
+    def _until_rebuild_s(self) -> float | None:
+        """Return how long it is until new watches join the current lane; None if there are none."""
+        due_at = self._arrivals.due_at(len(self._watches))
+        return None if due_at == inf else max(0.0, due_at - monotonic())
 
     def _ask(self, own: _LaneThread, link: WatchLink, request: Queries) -> bool:
         """Long-poll for changes until they arrive or the thread is woken; return False to try another node."""
@@ -270,7 +273,7 @@ class Watcher:
             return None
         silence_s = max(0.0, min(SILENCE_S, own.answer_by - now))
         hears_bell = own is self._current and queries.may_be_replaced and silence_s > 0
-        reply = link.answer(silence_s, hears_bell=hears_bell, watches=len(queries))
+        reply = link.answer(silence_s, hears_bell=hears_bell, watches=len(queries), due_in=self._until_rebuild_s)
         if reply is not None:
             own.answer_by = inf
         return reply
