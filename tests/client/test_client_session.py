@@ -178,6 +178,15 @@ def test_deferred_queries_precede_newer_ones(talk: Talk) -> None:
     assert [call.result(0) for call in calls] == [b"a", b"b", b"c", b"d"]
 
 
+def test_batches_of_queries_shrink_after_a_deferral_and_grow_again(talk: Talk) -> None:
+    talk.session.queue_of("m", From.LEADER).extend(Call("m", b"", bytes, From.LEADER) for _ in range(200))
+    talk.receive(talk.send()[0], Outcome.DONE, done(b"") * 10 + [bytes([Answer.DEFERRED])] * 190)
+    for count in (20, 40, 80, 50):
+        id, request = talk.send()
+        assert len(request.calls) == count
+        talk.receive(id, Outcome.DONE, done(b"") * count)
+
+
 def test_request_is_due_after_a_connection(talk: Talk) -> None:
     talk.write(b"1")
     (request,) = talk.session.due(0.0)

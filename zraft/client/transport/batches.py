@@ -12,6 +12,8 @@ from zraft.wire.requests import (
 )
 
 BATCH_COUNT_MAX = 1_024
+QUERY_COUNT_MIN = 16
+"""The lowest limit for a batch of queries. It costs little to send so many again."""
 BATCH_BYTES_MAX = 1 << 20
 """The maximum payload size of a batch. A single call may be larger."""
 DEFERRED = bytes([Answer.DEFERRED])
@@ -24,6 +26,14 @@ class Lane:
     def __init__(self) -> None:
         self.queue: deque[Call[Any]] = deque()
         self.request: PendingRequest | None = None
+        self.count_max = BATCH_COUNT_MAX
+        """The most queries per batch. Lowered after a node defers some, so that each is not sent many times."""
+
+
+def next_count_max(answers: list[bytes], count_max: int) -> int:
+    """Return the limit for the next batch: twice as many calls as the node has taken of the answered one."""
+    taken = answers.index(DEFERRED) if answers[-1] == DEFERRED else count_max
+    return min(max(1, 2 * taken), BATCH_COUNT_MAX)
 
 
 def take_batch(queue: deque[Call[Any]], calls: list[Call[Any]], count_max: int) -> None:

@@ -36,9 +36,11 @@ from zraft.client.calls.call import Call
 from zraft.client.transport.batches import (
     BATCH_COUNT_MAX,
     DEFERRED,
+    QUERY_COUNT_MIN,
     Lane,
     is_answer_list,
     is_carried_out,
+    next_count_max,
     take_batch,
 )
 from zraft.client.transport.failures import (
@@ -156,7 +158,7 @@ class ClientSession:
                 self._writing = self._next_batch()
         for lane in self._lanes:
             if lane.queue and lane.request is None:
-                lane.request = self._next_queries(lane.queue)
+                lane.request = self._next_queries(lane)
         if self._watching.queue and self._replace_at <= now:
             self._replace_watched(now)
         for request in self._pending():
@@ -238,9 +240,9 @@ class ClientSession:
         batch = requests.Batch(self._session, self._sequence, calls[0].machine, commands)
         return PendingRequest(requests.Commands(0), _encode(batch), calls, random=self._random)
 
-    def _next_queries(self, queue: deque[Call[Any]]) -> PendingRequest | None:
+    def _next_queries(self, lane: Lane) -> PendingRequest | None:
         calls = self._taken = []
-        take_batch(queue, calls, BATCH_COUNT_MAX)
+        take_batch(lane.queue, calls, lane.count_max)
         if not calls:
             return None
         queries = requests.Queries(
@@ -298,7 +300,7 @@ class ClientSession:
         elif (lane := self._lane_of(request)) is not None:
             if lane is self._keep_alives:
                 self._renewed_by = node
-            self._settle_queries(request, node, reply, lane.queue, now)
+            self._settle_queries(request, node, reply, lane, now)
         elif request is self._opening:
             self._opened(request, reply, now)
         else:
@@ -326,7 +328,7 @@ class ClientSession:
         if reply.outcome != Outcome.REFUSED:
             lane = self._lane_of(request)
             assert lane is not None, "only queries go to any node"
-            self._settle_queries(request, node, reply, lane.queue, now)
+            self._settle_queries(request, node, reply, lane, now)
             return
         self.route.refused_any(node, reply.message)
         if request.current == reply.id:
@@ -378,9 +380,7 @@ class ClientSession:
                 elif not call.settle(answer, OutcomeUnknown, node):
                     call.set_exception(OutcomeUnknown(invalid_answer(reply)))
             self.writes.extendleft(reversed(deferred))
-            # The next batch may have twice as many commands as the node has taken of this one.
-            taken = reply.result.index(DEFERRED) if reply.result[-1] == DEFERRED else self._batch_count_max
-            self._batch_count_max = min(max(1, 2 * taken), BATCH_COUNT_MAX)
+            self._batch_count_max = next_count_max(reply.result, self._batch_count_max)
         elif reply.outcome == Outcome.INVALID:
             fail_all(waiting, lambda: InvalidRequest(reply.message))
         else:
@@ -388,9 +388,9 @@ class ClientSession:
         self._finish(request)  # Last, so that an interrupt loses no call.
 
     def _settle_queries(
-        self, request: PendingRequest, node: NodeId, reply: requests.Reply, queue: deque[Call[Any]], now: float
+        self, request: PendingRequest, node: NodeId, reply: requests.Reply, lane: Lane, now: float
     ) -> None:
-        """Set the results of the queries in `request`; put those that need another answer back into `queue`.
+        """Set the results of the queries in `request`; put those that need another answer back into the lane's queue.
 
         A query that has got a page gets a new deadline, and goes to the back. A deferred query keeps its deadline and
         its position.
@@ -407,8 +407,9 @@ class ClientSession:
                     deferred.append(call)
                 else:
                     call.deadline = now + call.page_s
-                    queue.append(call)
-            queue.extendleft(reversed(deferred))
+                    lane.queue.append(call)
+            lane.queue.extendleft(reversed(deferred))
+            lane.count_max = max(QUERY_COUNT_MIN, next_count_max(reply.result, lane.count_max))
         elif reply.outcome == Outcome.INVALID:
             fail_all(waiting, lambda: InvalidRequest(reply.message))
         else:
