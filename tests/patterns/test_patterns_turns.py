@@ -161,7 +161,8 @@ def test_ttl_and_increment_from_the_shell_and_through_an_export(zraft_client, tm
     assert 400 < zraft_client.kv.time_left("a") <= 500
     assert "--ttl" in zraft("kv", "put", "a", "1", "--ttl", "nan", code=2)
     (tmp_path / "all").write_text(zraft("kv", "export"))
-    assert json.loads(zraft("kv", "import", str(tmp_path / "all"), "--json"))["left_out"] == 1
+    assert json.loads(zraft("kv", "import", str(tmp_path / "all"), "--json"))["left_out"] == 0
+    assert 400 < zraft_client.kv.time_left("a") <= 500
     zraft("kv", "put", "a", "1", "--ttl", "0.1")
     eventually("it has expired", lambda: zraft_client.kv.get("a") is None)
 
