@@ -269,6 +269,20 @@ def test_default_that_the_record_may_replace_is_not_refused(shop, style, more):
     assert not Offer(kind).refused_defaults(None)
 
 
+@pytest.mark.parametrize(
+    ("result", "other", "is_clear"),
+    [("self.began", "pass", True), ("0", "pass", False), ("self.began", "self.began = 1", False)],
+)
+def test_varying_field_of_the_state_is_refused_if_it_is_read_and_never_set(shop, result, other, is_clear):
+    state = f"""began: Any = stamp()
+    @zraft.command
+    def read(self) -> Any: return {result}
+    @zraft.command
+    def other(self) -> None: {other}"""
+    refused = Offer(shop("None", state=state)).refused_defaults(None)
+    assert [(each.name.rpartition(".")[2], each.commands) for each in refused] == [("began", {"read"})] * is_clear
+
+
 def test_varying_default_of_an_argument_is_refused(shop):
     with pytest.raises(UnfitMachine, match="the argument tag of add .*the command add uses it"):
         zraft.testing.machine(shop("None", tag="new_id()"))

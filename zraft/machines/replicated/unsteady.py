@@ -7,7 +7,8 @@ Importing the module twice and comparing would repeat its side effects, and woul
 module reads the source instead. That does not show everything either, so most findings are only warnings.
 
 A use is *clear* if a command, or a function that it names, calls the record's class without the field and without ``*``
-or ``**``, and none of that code sets an attribute of this name. Only a clear use leads to a refusal.
+or ``**``, and none of that code sets an attribute of this name. So is a command's read of a field of the state that no
+command sets. Only a clear use leads to a refusal.
 
 A default's *user* is the code on a node that creates a record without giving that field: the first state, or a command.
 
@@ -190,11 +191,15 @@ class Search:
         """Fill `_users` by visiting all code that the first state and each command may run."""
         self._note_made(self._kind, {})
         self._visit_all()
+        ever_assigned = set(self._assigned)
         for method in self._interface.commands:
             self._user = f"the command {method.name}"
             self._enter(method.function, self._kind)
             for record, name in self._visit_all():
                 self._commands[record, name] = self._commands_of(record, name) | {method.name}
+            ever_assigned |= self._assigned
+        for name in ever_assigned:  # A command that reads this field of the state may never see its default.
+            self._commands.pop((self._kind, name), None)
 
     def _visit_all(self) -> set[tuple[type, str]]:
         """Visit the waiting code, and then the guessed code; return the fields whose default is clearly used."""
@@ -235,6 +240,8 @@ class Search:
                 if _last_word(node) != "self":  # Something else calls the class, as in msgspec.convert(data, Order).
                     self._note_made(made, {"**": set()}, converts=True)
                 return []
+        if isinstance(node, ast.Attribute) and base is self._kind:
+            self._left.add((base, node.attr))
         self._enter(named, base)
         if isinstance(node, ast.Attribute) and base is None:  # The object is unknown, so it may be of any record.
             for record in self._records:
