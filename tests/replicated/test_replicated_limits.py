@@ -17,10 +17,13 @@ from pydantic import Field, NegativeInt, PositiveInt
 import zraft
 from tests.replicated.changing import Changing
 from tests.replicated.holders import call, holding
-from zraft.errors import InvalidRequest, WrongArgument
+from zraft.client.proxy import _MethodCall
+from zraft.errors import InvalidRequest, OutcomeUnknown, WrongArgument
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.replicated.interface import WRONG_CALL
 from zraft.machines.schemas import CHECKS, LIMITS_OF, missing_from
 from zraft.machines.user.versions import common
+from zraft.wire.requests import Answer
 
 
 @dataclasses.dataclass
@@ -86,6 +89,13 @@ def till(hint):
             return self.paid[-count:]
 
     return Till
+
+
+@pytest.mark.parametrize(("reason", "kind"), [(f"{WRONG_CALL} echo: too low", WrongArgument), ("busy", InvalidRequest)])
+def test_refusal_of_a_node_has_the_class_that_a_test_sees(reason, kind):
+    sent = _MethodCall("own", b"", bytes, None)
+    sent.settle(bytes([Answer.INVALID]) + reason.encode(), OutcomeUnknown, "n1")
+    assert type(sent.exception(0)) is kind
 
 
 def test_limit_of_a_query_is_checked_in_a_test_too():

@@ -16,9 +16,9 @@ from zraft.client.calls.arguments import machine_name
 from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.query_watch import Following, QueryWatch
-from zraft.errors import WrongArgument
+from zraft.errors import InvalidRequest, WrongArgument
 from zraft.machines.replicated.base import Replicated
-from zraft.machines.replicated.interface import as_watched, interface_of
+from zraft.machines.replicated.interface import WRONG_CALL, as_watched, interface_of
 from zraft.wire.requests import From
 
 
@@ -62,6 +62,11 @@ class _MethodCall(Call[Any]):
     """A call of a `Replicated` method. Exceptions that the class declares pass unchanged, even a ValueError."""
 
     misreadings = (msgspec.MsgspecError,)
+
+    def set_exception(self, exception: BaseException | None) -> None:
+        """Set the error. A node's refusal of the arguments gets the class that the client's own check raises."""
+        is_wrong_call = type(exception) is InvalidRequest and str(exception).startswith(WRONG_CALL)
+        super().set_exception(WrongArgument(str(exception)) if is_wrong_call else exception)
 
 
 class RemoteMethod:

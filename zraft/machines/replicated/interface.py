@@ -44,6 +44,8 @@ from zraft.machines.schemas import EXACT, GRAPHS, URLS
 
 LEGACY_CODEC = 1
 EXACT_CODEC = 2
+WRONG_CALL = "wrong call of"
+"""Begins the text of a `WrongArgument`, which is all that a node sends of it."""
 _decode_answer = msgspec.msgpack.Decoder(tuple[str | int, msgspec.Raw]).decode
 _decode_exception = msgspec.msgpack.Decoder(tuple[list[Any], dict[str, Any]]).decode
 _decode_raised = msgspec.msgpack.Decoder(Raised).decode
@@ -287,10 +289,10 @@ class Method:
         for name, members in enabled.items():
             if name in arguments and (why := limits.violation(arguments[name], members, name)):
                 # Unlike `_wrong`, this lists no parameters: a replay must give the same text after the class has more.
-                raise WrongArgument(f"wrong call of {self.name}: {why}")
+                raise WrongArgument(f"{WRONG_CALL} {self.name}: {why}")
 
     def _wrong(self, why: str) -> WrongArgument:
-        return WrongArgument(f"wrong call of {self.name}({', '.join(self.annotations)}): {why}")
+        return WrongArgument(f"{WRONG_CALL} {self.name}({', '.join(self.annotations)}): {why}")
 
     # -- answers, in a client ------------------------------------------------------------------------------------------
 
