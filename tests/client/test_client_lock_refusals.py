@@ -98,6 +98,15 @@ def test_error_of_a_block_is_not_replaced(connect, kind):
 
 
 @each_kind
+@pytest.mark.parametrize(("code", "raised"), [(0, LockLost), (1, SystemExit)])
+def test_exit_after_a_loss_is_no_success(connect, kind, code, raised):
+    client = connect()
+    with pytest.raises(raised), KINDS[kind](client) as held:
+        lose(client, held)
+        raise SystemExit(code)
+
+
+@each_kind
 def test_close_inside_a_block_is_no_loss_and_hides_none(connect, kind):
     with KINDS[kind](client := connect()):
         client.close()

@@ -140,6 +140,13 @@ def test_block_that_raises_neither_waits_nor_replaces_its_error(cluster, connect
     assert future.exception(0)
 
 
+@pytest.mark.parametrize(("code", "raised"), [(0, InvalidRequest), (None, InvalidRequest), (1, SystemExit)])
+def test_successful_exit_ends_a_block_as_usual(cluster, connect, code, raised):
+    with pytest.raises(raised), connect() as client:
+        failed_write(client, "missing")
+        sys.exit(code)
+
+
 def test_end_ignores_all_but_the_pending_writes_of_the_program(cluster, connect, monkeypatch):
     monkeypatch.setattr(connection, "LAST_CALLS_S", 0.1)
     with connect(timeout_s=600) as client:

@@ -28,7 +28,7 @@ from zraft.client.leases import Lease, awaiting_end, logging_failed_release
 from zraft.client.locks import Election, Lock
 from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton, close_in_thread
 from zraft.client.patterns.call_sites import CallSite
-from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site
+from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site, is_failure
 from zraft.client.patterns.other_work import leaving
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
@@ -213,7 +213,7 @@ class AsyncClient:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         with leaving():
-            await (self.close() if error is None else close_in_thread(self._part._caller.close))
+            await (close_in_thread(self._part._caller.close) if is_failure(error) else self.close())
         if error is None:
             self._part._caller.raise_unread_error()
 
@@ -556,7 +556,7 @@ class AsyncLock(_AsyncCandidate, AsyncBlockManager):
         return self
 
     async def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
-        await perform(self._part._caller, self._part._end_block(site, is_unwinding=error is not None))
+        await perform(self._part._caller, self._part._end_block(site, error))
 
 
 class AsyncElection(_AsyncCandidate):

@@ -28,6 +28,7 @@ from zraft.client.leases import Lease
 from zraft.client.lock_holders import Contender, contenders
 from zraft.client.locks import Election, Lock
 from zraft.client.members import MembersClient
+from zraft.client.patterns.exit_callbacks import is_failure
 from zraft.client.transport.leader_request import LeaderClient
 from zraft.client.transport.status import ask, read_status
 from zraft.client.transport.topology import Topology
@@ -316,11 +317,12 @@ class Client:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._caller.has_left_block = True
-        if error is None:
-            self.close()
-            self._caller.raise_unread_error()
-        else:
+        if is_failure(error):
             self._caller.close()
+        else:
+            self.close()
+        if error is None:
+            self._caller.raise_unread_error()
 
     @property
     def limits(self) -> Limits | None:

@@ -21,9 +21,9 @@ from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import described
 from zraft.client.locks import Lock
 from zraft.client.patterns.call_sites import CallSite
-from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site
+from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site, is_failure
 from zraft.client.patterns.lock_times import LockTimes
-from zraft.client.patterns.once import Once, is_failure
+from zraft.client.patterns.once import Once
 from zraft.client.patterns.other_work import leaving
 from zraft.client.patterns.runs import Callback, Callbacks, Run, log
 from zraft.client.patterns.semaphore import Semaphore, Slot
@@ -410,4 +410,4 @@ class AsyncSemaphore(_Holder, AsyncBlockManager):
         return AsyncSlot(await perform(self._part._caller, self._part._begin_block(entry_site(self))))
 
     async def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
-        await perform(self._part._caller, self._part._end_block(site, is_unwinding=error is not None))
+        await perform(self._part._caller, self._part._end_block(site, error))

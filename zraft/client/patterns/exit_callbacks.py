@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zraft.client.patterns.call_sites import BLOCK_METHODS, CallSite, call_site
+from zraft.system.threads import is_from_signal_handler
 
 _FINALIZERS_MAX = 16
 """How many of a block's newest attempts are kept. A loop inside the block may release and acquire without end."""
@@ -70,6 +71,13 @@ class _ThreadState(threading.local):
 
 
 _thread = _ThreadState()
+
+
+def is_failure(error: BaseException | None) -> bool:
+    """Return whether a block that ends with `error` has failed. A signal handler's exit interrupts the work."""
+    if isinstance(error, SystemExit) and isinstance(error.code, int | None):
+        return bool(error.code) or is_from_signal_handler(error)
+    return error is not None
 
 
 def entry_site(manager: object) -> CallSite | None:
