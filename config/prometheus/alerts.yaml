@@ -11,12 +11,17 @@ groups:
         annotations:
           summary: "{{ $labels.voter }} answers no gateway, or does not count for the quorum. zraft status says why, and how many failures the cluster tolerates."
 
+      # If all hosts are lost, no gateway reports that: all scrapes fail, or service discovery drops the targets.
       - alert: ZraftTooFewMembers
-        expr: avg by (job) (max by (job, voter) (zraft_voter_up)) <= 0.5 or max by (job) (zraft_voters_spare) < 0
+        expr: >-
+          avg by (job) (max by (job, voter) (zraft_voter_up)) <= 0.5
+          or max by (job) (zraft_voters_spare) < 0
+          or max by (job) (up{job=~".*zraft.*"}) == 0
+          or (max by (job) (max_over_time(zraft_up[6h])) unless on (job) zraft_up)
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: No majority of the voters is up, so nothing can be written. zraft status says what to do.
+          summary: No majority of the voters is up, so nothing can be written, or no gateway answers. zraft status says what to do.
 
       - alert: ZraftSplitBrain
         expr: max by (job) (zraft_split_brain) == 1

@@ -63,6 +63,12 @@ SITUATIONS = {
         {"ZraftNodeDown": ['voter="n3"'], "ZraftMetricsMissing": ['instance="n3"']},
     ),
     "a dead gateway": ({"n3": GONE}, {"ZraftMetricsMissing": ['instance="n3"']}),
+    "all hosts are lost": (
+        {"all": GONE},
+        {"ZraftTooFewMembers": [""], "ZraftMetricsMissing": [f'instance="{node}"' for node in NODES]},
+    ),
+    "all hosts have left service discovery": ({"all": dict.fromkeys(WELL, "1 stale")}, {"ZraftTooFewMembers": [""]}),
+    "all gateways miss a scrape": ({"all": {"up": "1x19 0", "zraft_up": "1x19 stale"}}, {}),
     "a restart": ({"all": down("n3", values="1x18 0 0")}, {}),
     "two dead nodes": (
         {"all": down("n2", "n3") | NO_LEADER},
