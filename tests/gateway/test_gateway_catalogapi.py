@@ -251,7 +251,7 @@ def test_half_a_character_is_refused(gateway: Gateway, path: str, body: str) -> 
 
 def test_rule_of_the_catalog_is_told(gateway: Gateway) -> None:
     body = {"brokerId": next(numbers), "brokerHost": "two words", "brokerPort": 1}
-    assert "host must be" in answered(gateway.post("/register_broker/", body), 400)["message"]
+    assert "brokerHost must be" in answered(gateway.post("/register_broker/", body), 400)["message"]
 
 
 def test_topic_has_one_name_for_gateway_and_shell(gateway: Gateway) -> None:
@@ -260,3 +260,75 @@ def test_topic_has_one_name_for_gateway_and_shell(gateway: Gateway) -> None:
         uuid = gateway.clusters.run("catalog", "topic", "register", "--name", stored).stdout.strip()
         assert answered(gateway.post("/register_topic/", {"name": sent})) == uuid
         assert answered(gateway.get(f"/get_topic/{sent.replace(' ', '%20')}")) == {"name": sent, "topicUUID": uuid}
+
+
+@pytest.mark.parametrize(("end", "sent"), [("/", "%2F"), ("/", "%2f/"), ("/", "//"), ("\n", "%0A"), ("\nb", "%0Ab/")])
+def test_name_is_not_taken_for_its_beginning(gateway: Gateway, end: str, sent: str) -> None:
+    for name in ("orders", f"orders{end}"):
+        answered(gateway.post("/register_topic/", {"name": name}))
+    assert answered(gateway.get(f"/get_topic/orders{sent}"))["name"] == f"orders{end}"
+    assert answered(gateway.ask("DELETE", f"/delete_topic/orders{sent}"))["name"] == f"orders{end}"
+    answered(gateway.ask("DELETE", f"/delete_topic/orders{sent}"), 404)
+    assert answered(gateway.get("/get_topic/orders/"))["name"] == "orders"
+
+
+def test_address_with_a_part_that_would_be_lost_is_refused(gateway: Gateway) -> None:
+    number, _ = broker(gateway)
+    answered(gateway.post("/register_topic/", {"name": "\ufffd"}))
+    answered(gateway.ask("DELETE", "/delete_topic/%FF"), 400)
+    answered(gateway.get("/get_topic/?topic_name=%FF"), 400)
+    answered(gateway.ask("DELETE", f"/delete_broker/{number}%2F"), 404)
+    refused = answered(gateway.ask("DELETE", "/delete_partition/0?topic=orders"), 422)
+    assert refused["message"] == "topic: unknown field; this request has topicUUID"
+
+
+def test_uuid_of_a_topic_is_refused_as_a_name(gateway: Gateway) -> None:
+    answered(gateway.post("/register_topic/", {"name": topic(gateway).upper()}), 400)
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "names"),
+    [
+        ("/register_broker_change/", {"brokerId": 1, "port": 9999}, ["port: unknown", "brokerPort"]),
+        ("/register_broker/", {"brokerId": 1, "brokerHost": "h", "brokerPort": 1, "rackID": "r"}, ["rackID", "rackId"]),
+        ("/metadata_fetch/", {"since": 3}, ["since: unknown", "revision"]),
+        ("/register_topic/", {"name": "a", "\ud800": 1}, ["?: unknown"]),
+        (
+            "/register_broker_change/",
+            {"brokerId": 1},
+            ["brokerHost, brokerPort, securityProtocol, rackId, brokerStatus"],
+        ),
+        ("/register_broker_change/", {"brokerId": 1, "rackId": "\n"}, ["a rackId has"]),
+        ("/register_producer/", {"brokerId": 1 << 63, "producerId": 0}, ["brokerId: "]),
+        ("/register_partition/", {"partitionId": 0, "topicUUID": "host", "ISR": [1, 1]}, ["ISR names"]),
+        (
+            "/register_partition/",
+            {"partitionId": 0, "topicUUID": "host", "addingReplicas": [-1]},
+            ["brokerId in addingR"],
+        ),
+        ("/register_partition/", {"partitionId": 0, "topicUUID": "host"}, ["topic host: no such topic"]),
+    ],
+)
+def test_refusal_spells_fields_as_the_api_does(gateway: Gateway, path: str, body: Any, names: list[str]) -> None:
+    answer = gateway.post(path, body)
+    assert answer.code in (400, 422)
+    assert all(name in answer.json["message"] for name in names), answer.json
+
+
+def test_each_answer_can_be_sent_back(gateway: Gateway) -> None:
+    number, _ = broker(gateway)
+    uuid = topic(gateway)
+    answered(gateway.post("/register_partition/", {"partitionId": number, "topicUUID": uuid}))
+    answered(gateway.post("/register_producer/", {"brokerId": number, "producerId": 0}))
+    whole = answered(gateway.post("/metadata_fetch/"))
+    for body, paths in (
+        (whole["RegisterBrokerRecords"]["records"][-1], ["/register_broker/", "/register_broker_change/"]),
+        (whole["TopicRecord"]["records"][-1], ["/register_topic/"]),
+        (whole["PartitionRecord"]["records"][-1], ["/register_partition/"]),
+        (whole["ProducerIdsRecord"]["records"][-1], ["/register_producer/", "/get_producer/"]),
+        (whole, ["/metadata_fetch/"]),
+        (whole["TopicRecord"], ["/metadata_fetch/"]),
+    ):
+        for path in paths:
+            answered(gateway.post(path, body))
+    answered(gateway.ask("DELETE", f"/delete_partition/{number}"))

@@ -14,6 +14,7 @@ from fastapi import APIRouter, Request
 from fastapi.exceptions import RequestValidationError
 from fastapi.responses import JSONResponse, Response
 from fastapi.routing import APIRoute
+from starlette.convertors import PathConvertor, register_url_convertor
 from starlette.exceptions import HTTPException
 
 from zraft.errors import (
@@ -67,6 +68,15 @@ class Problem(NamedTuple):
     headers: dict[str, str] | None = None
 
 
+class _Anything(PathConvertor):
+    """The rest of a path, as ``{name:anything}`` in a route. Starlette's ``path`` drops a line break at the end."""
+
+    regex = "(?s:.*)"
+
+
+register_url_convertor("anything", _Anything())
+
+
 class EnvelopeRoute(APIRoute):
     """A route that answers errors in the envelope of its API, and within the timeout of the gateway.
 
@@ -81,6 +91,9 @@ class EnvelopeRoute(APIRoute):
         """Return the answer to a request that has failed."""
         raise NotImplementedError
 
+    def check(self, request: Request) -> None:
+        """Raise an error for a request that this API refuses on all of its routes."""
+
     def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
         """Return the function that answers a request."""
         handle = super().get_route_handler()
@@ -88,6 +101,7 @@ class EnvelopeRoute(APIRoute):
         async def answer(request: Request) -> Response:
             limit_s = request.app.state.settings.timeout_s + GRACE_S
             try:
+                self.check(request)
                 async with asyncio.timeout(limit_s):
                     return await handle(request)
             except TimeoutError:

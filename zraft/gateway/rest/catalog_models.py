@@ -1,10 +1,20 @@
 """The requests and records of the catalog in the form of an older metadata service."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 from typing import Annotated, Any
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, Strict, WithJsonSchema
+from pydantic import (
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    Strict,
+    ValidationError,
+    WithJsonSchema,
+    model_validator,
+)
+from pydantic_core import InitErrorDetails, PydanticCustomError
 from typing_extensions import TypedDict  # pydantic needs this one before Python 3.12
 
 from zraft.gateway.rest.topic_names import sent
@@ -22,6 +32,8 @@ from zraft.machines.catalog.records import Broker, Partition, Producer, Record, 
 from zraft.text import LATEST_MS
 
 _DIGITS = re.compile(r"[0-9]{1,19}")
+_UNKNOWN_SHOWN_MAX = 8
+_NAME_SHOWN_MAX = 64
 _PORT_PATTERN = "^([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])$"
 
 
@@ -40,7 +52,10 @@ def _whole(value: Any) -> Any:
 def _broker_name(value: Any) -> Any:
     if isinstance(value, str) and not value.strip():
         raise ValueError("is empty; give the number of a broker, or the uuid that its registration returned")
-    return _whole(value)
+    name = _whole(value)
+    if isinstance(name, int) and name.bit_length() >= 64:  # noqa: PLR2004 - what msgpack can hold
+        raise ValueError("is out of range")
+    return name
 
 
 def _unless_empty(value: Any) -> Any:
@@ -90,12 +105,30 @@ Rack = Annotated[str, _documented(RACK_CHARS_MAX, "^[ -~]*$")]
 Text = Annotated[str, Field(max_length=1_000)]
 Seconds = Annotated[float, Strict(), Field(ge=0, le=LATEST_MS // 1_000)]
 """A time in seconds since 1970."""
+Echoed = Annotated[Any, Field(description="Ignored: answers have this field, so that a client may send it back.")]
+
+
+def unknown_fields(given: Iterable[str], known: Collection[str]) -> list[InitErrorDetails]:
+    """Return an error for each of the first few `given` names that are not `known`."""
+    hint = f"this request has {', '.join(known)}" if known else "this request has none"
+    kind = PydanticCustomError("extra_forbidden", "unknown field; {hint}", {"hint": hint})
+    # A name can be long, or have half of a surrogate pair.
+    names = [name[:_NAME_SHOWN_MAX].encode(errors="replace").decode() for name in given if name not in known]
+    return [{"type": kind, "loc": (name,), "input": None} for name in names[:_UNKNOWN_SHOWN_MAX]]
 
 
 class _Fields(BaseModel):
     """The fields of a request; the schema has their docstrings."""
 
-    model_config = ConfigDict(use_attribute_docstrings=True)
+    model_config = ConfigDict(use_attribute_docstrings=True, extra="forbid")
+
+    @model_validator(mode="before")
+    @classmethod
+    def _refuse_unknown(cls, given: Any) -> Any:
+        """Refuse an unknown field, with the names of the known ones, which pydantic's own error lacks."""
+        if isinstance(given, dict) and (errors := unknown_fields(given, cls.model_fields)):
+            raise ValidationError.from_exception_data(cls.__name__, errors)
+        return given
 
 
 def _example(**fields: Any) -> ConfigDict:
@@ -114,6 +147,9 @@ class BrokerRequest(_Fields):
     securityProtocol: Word = ""
     """``PLAINTEXT`` if it is empty."""
     rackId: Rack = ""
+    brokerStatus: Echoed = None
+    epoch: Echoed = None
+    internal_uuid: Echoed = None
 
 
 class BrokerChangeRequest(_Fields):
@@ -127,6 +163,8 @@ class BrokerChangeRequest(_Fields):
     securityProtocol: Word = ""
     rackId: Rack = ""
     brokerStatus: Word = ""
+    epoch: Echoed = None
+    internal_uuid: Echoed = None
 
 
 class TopicRequest(_Fields):
@@ -135,6 +173,7 @@ class TopicRequest(_Fields):
     model_config = _example(name="orders")
 
     name: Annotated[str, Field(min_length=1, max_length=NAME_CHARS_MAX)]
+    topicUUID: Echoed = None
 
 
 class PartitionRequest(_Fields):
@@ -176,6 +215,7 @@ class ProducerSearch(_Fields):
     producerId: ProducerId | None = None
     partitionId: ProducerId | None = None
     """Another name of `producerId`, from the documentation of the older service."""
+    brokerEpoch: Echoed = None
 
 
 class Offset(_Fields):
@@ -187,6 +227,36 @@ class Offset(_Fields):
     """The ``timestamp`` of an earlier answer; or another time, as text in UTC or in seconds since 1970."""
     revision: Annotated[int, Strict(), Field(ge=0, le=(1 << 63) - 1)] | None = None
     """The ``revision`` of an earlier answer; more exact than a time."""
+    complete: Echoed = None
+    records: Echoed = None
+    deleted: Echoed = None
+    RegisterBrokerRecords: Echoed = None
+    TopicRecord: Echoed = None
+    PartitionRecord: Echoed = None
+    ProducerIdsRecord: Echoed = None
+    RegistrationChangeBrokerRecord: Echoed = None
+
+
+_SPELLINGS = {
+    "broker_id": "brokerId",
+    "host": "brokerHost",
+    "port": "brokerPort",
+    "security_protocol": "securityProtocol",
+    "rack_id": "rackId",
+    "status": "brokerStatus",
+    "isr": "ISR",
+    "removing_replicas": "removingReplicas",
+    "adding_replicas": "addingReplicas",
+}
+"""The fields that the catalog's refusals name, each with its name in this API."""
+_CATALOG_FIELD = re.compile(rf"(?<!zraft )\b({'|'.join(_SPELLINGS)})\b")
+
+
+def with_api_fields(refusal: str) -> str:
+    """Return a refusal of the catalog with its fields spelled as in this API."""
+    if refusal.startswith(("topic ", "broker ")):  # It names no field, but a record, which may be called "host".
+        return refusal
+    return _CATALOG_FIELD.sub(lambda field: _SPELLINGS[field[0]], refusal)
 
 
 # -- records -----------------------------------------------------------------------------------------------------------

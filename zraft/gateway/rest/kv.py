@@ -7,7 +7,6 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote_to_bytes
 
 from fastapi import APIRouter, HTTPException, Request, Response
-from starlette.convertors import PathConvertor, register_url_convertor
 
 from zraft.client.transactions import Delete, Put, raw
 from zraft.errors import EmptyKey, InvalidRequest, NotFound, TooLarge
@@ -52,12 +51,6 @@ _ANSWERS = {
 }
 
 
-class _Anything(PathConvertor):
-    """The rest of a path, also with line breaks."""
-
-    regex = "(?s:.*)"
-
-
 class DataRoute(EnvelopeRoute):
     """A route whose errors are ``{"error": REASON}``."""
 
@@ -72,7 +65,6 @@ def _documented(*codes: int, **more: Any) -> dict[str, Any]:
     return {"status_code": codes[0], "responses": answers, "openapi_extra": {"parameters": _PARAMETERS, **more}}
 
 
-register_url_convertor("anything", _Anything())
 router = APIRouter(route_class=DataRoute, tags=["keys"], default_response_class=Response)
 
 
