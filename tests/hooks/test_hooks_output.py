@@ -1,5 +1,6 @@
 """Output of a script as lines, limited in length and number."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -15,7 +16,24 @@ from zraft.hooks.guard.output import (
 )
 
 
-@given(st.lists(st.binary(max_size=40), max_size=20))
+def as_drawn(line: bytes) -> str:
+    *earlier, last = line.split(b"\r")
+    drawn = [text.rstrip() for text in earlier if text.strip()]
+    return (drawn[-1] if drawn and not last.strip() else last).decode("utf-8", "replace")
+
+
+@pytest.mark.parametrize("size", [7, 4_096, 1 << 20])
+@pytest.mark.parametrize("end", [b"", b"\n", b"\r\n", b"\r    \r"])
+@pytest.mark.parametrize("step", [b"copied 10 %\r", b"\rcopied 10 %", b"10 %\b\b\b\b", b"\x1b[1Gcopied 10 %"])
+def test_error_after_a_progress_bar_is_kept(step: bytes, end: bytes, size: int) -> None:
+    data = step * 2_000 + b"the target is full" + end
+    lines = Lines()
+    out = [line for at in range(0, len(data), size) for line in lines.feed(data[at : at + size], 9)[0]]
+    (line,) = out + lines.last()
+    assert line.text.endswith("the target is full") and "\r" not in line.text and not line.cut
+
+
+@given(st.lists(st.binary(max_size=40) | st.text("a \r\n", max_size=6).map(str.encode), max_size=20))
 def test_lines_are_complete_for_any_split_of_bytes(chunks: list[bytes]) -> None:
     lines = Lines()
     out = []
@@ -26,7 +44,10 @@ def test_lines_are_complete_for_any_split_of_bytes(chunks: list[bytes]) -> None:
     out += lines.last()
     *whole_lines, rest = b"".join(chunks).split(b"\n")
     expected = whole_lines + ([rest] if rest else [])
-    assert [line.text for line in out] == [line.decode("utf-8", "replace") for line in expected]
+    shown = [as_drawn(line) for line in expected]
+    if shown and shown[-1] == "" and rest:
+        shown.pop()
+    assert [line.text for line in out] == shown
 
 
 @given(st.lists(st.tuples(st.binary(max_size=40), st.integers(0, 3)), max_size=20))

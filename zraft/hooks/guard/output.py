@@ -4,8 +4,12 @@ A hook must not wait for the reader of its output. It must not take the processo
 nor push everything else out of the log. So long lines are cut at `LINE_BYTES_MAX`, and lines beyond `LINES_PER_S_MAX`
 (after a first burst) are dropped and counted. But the last lines of a run often say why it has ended. So the newest
 `LAST_LINES` of each stream are held back in place of being dropped, and are passed on at the latest when the run ends.
+
+A progress bar draws one line again and again, and an error often follows on that line. As on a terminal, text after a
+carriage return replaces the line. A bar that moves the cursor in another way is dropped once its line is too long.
 """
 
+import re
 from collections import deque
 from typing import NamedTuple
 
@@ -17,6 +21,8 @@ COUNTED_LENGTH = 256
 """For the output rate limit, a line counts once more for each this many characters that it has in the log."""
 LAST_LINES = 20
 STREAMS = ("stdout", "stderr")
+_UP_TO_CURSOR_MOVE = re.compile(rb".*(?:\x08|\x1b\[[0-9]{0,4}[DG])", re.DOTALL)
+"""All up to the last backspace, or the last escape sequence that moves the cursor back."""
 
 
 class Line(NamedTuple):
@@ -35,6 +41,8 @@ class Lines:
         """The beginning of the current line, at most `LINE_BYTES_MAX`."""
         self._cut = 0
         """Number of bytes cut off the current line."""
+        self._drawn: Line | None = None
+        """The last text that a carriage return has ended. It is the line, unless more text follows."""
 
     def feed(self, data: bytes, limit: int, last: int = 0) -> tuple[list[Line], int]:
         """Add `data`; return its first `limit` and its `last` complete lines, and the number dropped between them."""
@@ -52,15 +60,36 @@ class Lines:
 
     def last(self) -> list[Line]:
         """Return the last line if the stream ended without a line end."""
-        return [self._complete(b"")] if self._kept else []
+        return [self._complete(b"")] if self._kept or self._drawn else []
 
     def _complete(self, piece: bytes) -> Line:
         self._keep(piece)
         line = Line(self._kept.decode("utf-8", "replace"), self._cut)
+        if self._drawn is not None and not self._kept.strip():
+            line = self._drawn
         self._forget()
         return line
 
     def _keep(self, piece: bytes) -> None:
+        before, carriage_return, rest = piece.rpartition(b"\r")
+        if carriage_return:
+            _, is_replaced, text = before.rstrip().rpartition(b"\r")
+            if is_replaced:
+                self._forget()
+            self._append(text)
+            drawn = self._drawn
+            if self._kept.strip():
+                drawn = Line(self._kept.rstrip().decode("utf-8", "replace"), self._cut)
+            self._forget()
+            self._drawn = drawn
+        self._append(rest)
+
+    def _append(self, piece: bytes) -> None:
+        if len(self._kept) + len(piece) > LINE_BYTES_MAX:
+            whole = piece if self._cut else bytes(self._kept) + piece
+            if bar := _UP_TO_CURSOR_MOVE.match(whole):
+                self._forget()
+                piece = whole[bar.end() :]
         limit = LINE_BYTES_MAX - len(self._kept)
         self._kept += piece[:limit]
         self._cut += max(0, len(piece) - limit)
@@ -68,6 +97,7 @@ class Lines:
     def _forget(self) -> None:
         self._kept.clear()
         self._cut = 0
+        self._drawn = None
 
 
 def dropped_text(count: int) -> str:
