@@ -3,7 +3,7 @@
 import pytest
 
 from tests.job.history_events import DONE, START, event, script
-from zraft.admin.job.history import Ending, job_runs, last_move, why_ended
+from zraft.admin.job.history import Ending, _about_lost_records, job_runs, last_move, why_ended
 from zraft.wire.event_types import (
     HookEvent,
 )
@@ -153,3 +153,65 @@ def test_stop_of_older_nodes_counts_only_if_its_end_is_known():
     events = [stop, LEADS_AGAIN, NEXT_LEADER]
     assert [run.node for run in job_runs(events, has_job=True)] == ["a"]
     assert job_runs([*events, event("b", 30, "job", 3, what="started")], has_job=True) == []
+
+
+@pytest.mark.parametrize(
+    "own",
+    [[], [event("a", 60, "role", 2, role="follower", leader="b")], [event("a", 9, "role", role="follower")]],
+    ids=["removed", "replaced under its name", "event file deleted"],
+)
+def test_lost_events_of_a_leader_are_noted(own):
+    (note,) = _about_lost_records([FOLLOWS, *own, *takeover()], [])
+    assert note.startswith("runs may be missing: events of a ")
+
+
+def test_complete_history_and_silent_node_get_no_note_on_lost_events():
+    assert _about_lost_records([*START, FOLLOWS, *takeover()], []) == []
+    assert _about_lost_records([FOLLOWS, *takeover()], ["a"]) == []
+
+
+def after_pause(cause, *, answered, term=2):
+    start = script(40, "started", "b", term, paused_term=1, holder_answered=answered)
+    return [event("b", 20, "candidacy", term, outcome="won", cause=cause), start]
+
+
+@pytest.mark.parametrize(("cause", "answered"), [("timeout", True), ("transfer", True), ("transfer", False)])
+def test_lost_events_make_no_outage_of_a_pause(cause, answered):
+    run, _ = job_runs([FOLLOWS, *after_pause(cause, answered=answered)])
+    assert (why_ended(run, with_output=False), run.gap_ms) == ("cause unknown (hooks were paused)", None)
+
+
+@pytest.mark.parametrize(("known", "answered"), [([FOLLOWS], False), (START, False), (START, True)])
+def test_host_that_is_lost_in_a_pause_is_shown_as_lost(known, answered):
+    run, _ = job_runs([*known, *after_pause("timeout", answered=answered)])
+    assert (run.ending, run.gap_ms) == (Ending.HOST_LOST, 20_000)
+
+
+def test_move_at_the_end_of_a_pause_is_no_host_loss():
+    run, _ = job_runs([*START, script(39, "killed", reason="end"), *after_pause("timeout", answered=True)])
+    assert (run.ending, run.gap_ms) == (Ending.RESUMED, 1_000)
+
+
+def test_node_that_is_back_in_a_pause_still_runs_the_job():
+    back = event("a", 22, "role", 2, role="follower", leader="b")
+    assert [run.ending for run in job_runs([*START, takeover("timeout")[0], back])] == [None]
+
+
+def test_lost_leader_of_a_pause_has_no_run():
+    lost = event("b", 10, "role", 2, role="follower", leader="c")
+    elected, start = after_pause("timeout", answered=True, term=3)
+    assert [run.node for run in job_runs([FOLLOWS, lost, elected, start])] == ["a", "b"]
+    follows = event("a", 21, "role", 3, role="follower", leader="b")
+    assert [run.node for run in job_runs([*START, lost, elected, follows])] == ["a"]
+
+
+def test_estimated_run_begins_after_the_recorded_one():
+    follows = event("a", 10, "role", 2, role="follower", leader="c")
+    _, run = job_runs([*START, follows, KILLED])
+    assert run.started_ms == KILLED.wall_ms
+
+
+@pytest.mark.parametrize(("cause", "second"), [("timeout", 30), ("notice", 30), ("transfer", 300)])
+def test_later_end_of_the_leadership_explains_no_run(cause, second):
+    (run,) = job_runs([*START, KILLED, event("b", second, "candidacy", 2, outcome="won", cause=cause)])
+    assert run.ending is Ending.UNKNOWN

@@ -147,6 +147,10 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """At the end of that hook: whether its target answered while it ran."""
     not_powered_off: str = ""
     """At the start of the leader hook: a former lease holder whose host the power-off hook has failed to turn off."""
+    paused_term: Term = 0
+    """At the start of the leader hook: the term of the lease before, if a pause let its job outlast that term."""
+    holder_answered: bool = False
+    """With `paused_term`: whether the node of that lease was heard after that term, and so was not lost in it."""
 
     @property
     def is_over(self) -> bool:

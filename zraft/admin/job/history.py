@@ -4,6 +4,8 @@ A node records when its leader hook starts and ends. If the node itself ended th
 leadership ended. If the events of a node are missing, the others still know when it led. That *period* then stands for
 its run, without the times in which the job was stopped. `job_runs` lists the steps.
 
+The end of a leadership explains the end of a run only if both came together. In a pause, a run outlasts the leadership.
+
 A *planned stop* tells the job to finish within its stop grace, as for a drain. A *cleanup* is a run of the follower
 hook or the stop hook after the job. A `Decoded` is a pair of an event and its decoded *body*.
 
@@ -16,31 +18,33 @@ The private functions share these parameters:
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import zip_longest
 from math import inf
-from typing import NamedTuple
+from typing import NamedTuple, TypeGuard
 
 from zraft.admin.job.power_offs import PowerOff, PowerOffResult
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.observe.endings import Ending
 from zraft.client.observe.event_log import Records, completed, merged, read_past
-from zraft.client.observe.leader_periods import PERIOD_KINDS, SLACK_MS, JudgedPeriod, judged_periods
+from zraft.client.observe.leader_periods import PERIOD_KINDS, SLACK_MS, STOPPING_MS, JudgedPeriod, judged_periods
 from zraft.client.transport.status import refreshed
 from zraft.client.transport.topology import Topology
 from zraft.config import Config
 from zraft.job.state.finishing import cause_text, end_remark
-from zraft.raft.types import NodeId, Term
+from zraft.raft.types import NodeId, Role, Term
 from zraft.text import one_line
 from zraft.wire.event_reading import Decoded, decoded
 from zraft.wire.event_types import (
     ASSUMED,
+    CandidacyEvent,
     HookEvent,
     HookState,
     JobChange,
     JobEvent,
     LogEvent,
     ProcessEvent,
+    RoleEvent,
     TransferEvent,
 )
 from zraft.wire.events import Event
@@ -56,6 +60,9 @@ _KINDS = (*PERIOD_KINDS, "log")
 """An event file has a `log` event only in place of events that could not be written."""
 _ABRUPT = (Ending.HOST_LOST, Ending.NODE_DIED)
 """After these endings, a node may never record the end of its run."""
+_LOST_CONTACT = (Ending.HOST_LOST, Ending.CUT_OFF)
+_OUTLASTED = (Ending.CUT_OFF, Ending.TRANSFER, Ending.DRAIN, Ending.FAILBACK, Ending.UNFIT, Ending.CHECK_FAILED)
+"""The endings of a leadership that leave its job running during a pause."""
 _BY_REASON = {
     "node_died": Ending.NODE_DIED,
     "guard_died": Ending.GUARD_DIED,
@@ -89,6 +96,7 @@ _WORDS = {
     Ending.RESTART: "restarted by command",
     Ending.CHANGED: "job changed by command",
     Ending.STOPPED: "stopped by command",
+    Ending.RESUMED: "moved when hooks were resumed",
     Ending.RECYCLED: "exited with 0, to start again",
     Ending.SHUTDOWN: "node {node} was stopped",
     Ending.UNKNOWN: "cause unknown",
@@ -148,7 +156,7 @@ class JobHistory(NamedTuple):
     has_answer: bool
     """Whether any node has answered."""
     holes: Sequence[str] = ()
-    """A line about each node that could not write some of its events."""
+    """A line about each node that could not write some of its events, or whose events are gone."""
 
 
 class _Stop(NamedTuple):
@@ -178,7 +186,27 @@ def read_job_runs(
         past = completed(past, records, nodes, _KINDS, 0)
     events = merged(past.streams)
     runs = job_runs((event for event in events if event.kind != "log"), has_job=has_job, stop=stop)
-    return JobHistory(runs, past.notes(), len(past.unanswered) < len(nodes), _about_holes(events))
+    holes = [*_about_holes(events), *_about_lost_records(events, past.silent)]
+    return JobHistory(runs, past.notes(), len(past.unanswered) < len(nodes), holes)
+
+
+def _about_lost_records(events: Iterable[Event], silent: Collection[NodeId]) -> list[str]:
+    """Return a line about each node that has led, but has no record of its election; not for the `silent` ones."""
+    known = list(decoded(events))
+    elected = {(event.node, body.term) for event, body in known if _is_election(body)}
+    periods = [each.period for each in judged_periods([], known) if not _is_interim(each)]
+    nodes = dict.fromkeys(each.node for each in periods if (each.node, each.term) not in elected)
+    return [
+        f"runs may be missing: events of {node} from its time as leader are gone"
+        for node in nodes
+        if node not in silent
+    ]
+
+
+def _is_election(body: object) -> TypeGuard[CandidacyEvent | RoleEvent]:
+    """Return whether an event says that its own node became the leader."""
+    has_won = isinstance(body, CandidacyEvent) and body.outcome == "won"
+    return has_won or (isinstance(body, RoleEvent) and body.role == Role.LEADER)
 
 
 def _about_holes(events: Iterable[Event]) -> list[str]:
@@ -221,10 +249,17 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False, stop: StopView |
     if runs or has_job:
         stops = list(_stops(known, stop))
         unheard = [each for each in _unheard(periods.values(), known, runs) if not _is_interim(each)]
+        # Until when each recorded run is known to have lasted, by its term.
+        lasted = {
+            script.term: _lasted_until(run, aftermath[script.term, script.seq])
+            for run, script in zip(runs, scripts, strict=True)
+        }
         for led in unheard:
-            runs += _outside(_unrecorded(led), stops)
+            earlier_ms = max((ms for term, ms in lasted.items() if term < led.period.term), default=0)
+            if earlier_ms < (led.period.to_ms or inf):  # Otherwise, another node had the job all that time.
+                runs += _outside(_unrecorded(led, earlier_ms), stops)
     runs.sort(key=lambda run: run.term)  # Terms are in order even if the clocks of the hosts differ.
-    runs = _with_assumed_stops(_with_power_offs(runs, known), known)
+    runs = _with_assumed_stops(_with_power_offs(_with_pauses(runs, known), known), known)
     return [_with_gap(run, following) for run, following in zip_longest(runs, runs[1:])]
 
 
@@ -288,7 +323,7 @@ def _run(  # noqa: PLR0911 - a return for each kind of end
     if script.started is None or any(_is_of_job(body) and _fails_to_start(body, script) for _, body in aftermath):
         return run._replace(ending=Ending.CANNOT_START, detail=script.reason or "")
     if script.ended is None:
-        return _without_end(run, led)
+        return _without_end(run, led, aftermath)
     if script.reason in _BY_REASON:
         return run._replace(ending=_BY_REASON[script.reason])
     end = ScriptExit(script.reason or ExitReason.EXIT, script.exit_code, script.signal)
@@ -334,9 +369,10 @@ def _with_end_remark(run: JobRun, script: HookRun) -> JobRun:
     )
 
 
-def _without_end(run: JobRun, led: JudgedPeriod | None) -> JobRun:
+def _without_end(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Decoded]) -> JobRun:
     """Judge a run whose end no node has recorded. It may outlast a leadership, as in a pause."""
-    if led is None or led.ending not in _ABRUPT:
+    is_back = any(event.term > run.term for event, _ in aftermath)
+    if led is None or led.ending not in _ABRUPT or is_back:
         return run
     return run._replace(ended_ms=led.period.to_ms, ending=led.ending, is_end_estimated=True)
 
@@ -370,9 +406,22 @@ def _given_up(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Decoded
     has_led_on = led is None or (led.period.to_ms or inf) > (run.ended_ms or 0) + SLACK_MS
     if check is not None and (has_led_on or (led is not None and led.ending is Ending.CHECK_FAILED)):
         return run._replace(ending=Ending.CHECK_FAILED, detail=check.check_failure, output=check.check_output or "")
-    if led is None or led.ending is None:
+    if led is None or led.ending is None or _has_ended_later(led, run):
         return run._replace(ending=default)
     return run._replace(ending=led.ending, detail=_detail(led))
+
+
+def _has_ended_later(led: JudgedPeriod, run: JobRun) -> bool:
+    """Return whether a leadership has ended too long after a run to explain it. A planned end may await a cleanup."""
+    limit_ms = SLACK_MS if led.ending in (*_ABRUPT, Ending.CUT_OFF) else STOPPING_MS
+    return (led.period.to_ms or 0) > (run.ended_ms or inf) + limit_ms
+
+
+def _lasted_until(run: JobRun, aftermath: Sequence[Decoded]) -> int:
+    """Return until when a recorded run has lasted for certain. Without an end, that is its node's last event."""
+    if run.ended_ms is None:
+        return aftermath[-1].happened_ms if aftermath else 0
+    return 0 if run.is_end_estimated else run.ended_ms
 
 
 def _detail(led: JudgedPeriod) -> str:
@@ -402,10 +451,10 @@ def _is_interim(led: JudgedPeriod) -> bool:
     return is_short and led.ending in (Ending.FAILBACK, Ending.UNFIT, Ending.DRAIN)
 
 
-def _unrecorded(led: JudgedPeriod) -> JobRun:
-    """Return a leadership as an estimated run, for a node whose events are missing."""
+def _unrecorded(led: JudgedPeriod, earliest_ms: int) -> JobRun:
+    """Return a leadership, from `earliest_ms` on, as an estimated run, for a node whose events are missing."""
     period = led.period
-    run = JobRun(period.node, period.term, period.from_ms, period.to_ms, led.ending, _detail(led))
+    run = JobRun(period.node, period.term, max(period.from_ms, earliest_ms), period.to_ms, led.ending, _detail(led))
     return run._replace(is_recorded=False, is_end_estimated=period.to_ms is not None)
 
 
@@ -444,6 +493,28 @@ def _outside(run: JobRun, stops: Iterable[_Stop]) -> Iterator[JobRun]:
             return
         run = run._replace(started_ms=stop.to_ms)
     yield run
+
+
+def _with_pauses(runs: Sequence[JobRun], events: Iterable[Decoded]) -> list[JobRun]:
+    """Correct the runs that have outlasted their leadership in a pause, as the start of the next run reports."""
+    found = list(runs)
+    starts = {body.term: body for _, body in events if isinstance(body, HookEvent) and body.paused_term}
+    for start in starts.values():
+        # The leaders in between have not run the job.
+        found = [run for run in found if run.is_recorded or not start.paused_term < run.term < start.term]
+        if paused := [at for at, run in enumerate(found) if run.term == start.paused_term]:
+            found[paused[-1]] = _after_pause(found[paused[-1]], has_answered=start.holder_answered)
+    return found
+
+
+def _after_pause(run: JobRun, *, has_answered: bool) -> JobRun:
+    """Take back what the end of a leadership in a pause has suggested. `has_answered` says that its node came back."""
+    if not run.is_estimated:
+        return run._replace(ending=Ending.RESUMED) if run.ending in _LOST_CONTACT else run
+    is_false_loss = run.ending is Ending.HOST_LOST and has_answered and not run.is_recorded
+    if is_false_loss or run.ending in _OUTLASTED:
+        return run._replace(ended_ms=None, ending=None, detail="hooks were paused")
+    return run
 
 
 def _with_power_offs(runs: Sequence[JobRun], events: Sequence[Decoded]) -> list[JobRun]:

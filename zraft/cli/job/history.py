@@ -33,7 +33,8 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
     reason includes the last line of output. If hooks start and stop your service, a run lasts while it is active.
 
     A time with ~ is an estimate. If a node is unreachable, the others still know when it was the leader, and each such
-    period is listed as one run, unless the job was stopped. zraft hooks history lists the runs of all hooks.
+    period is listed as one run, unless the job was stopped. A note says if runs may be missing. zraft hooks history
+    lists the runs of all hooks.
 
     Exit code 3: no node is reachable, and the list has only what this host recorded.
     """
@@ -42,7 +43,6 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
     job = job_state(statuses)
     stop = job.stop
     found = read_job_runs(config, timeout_s=timeout, records=LocalRecords(config), has_job=has_job, stop=stop)
-    # The holes are notes on nodes that could not write some of their events.
     for note in (*found.notes, *found.holes, *_about_event_files(statuses.values())):
         print_note(note)
     if finishing := finishing_text(job.facts.finishing_run):

@@ -28,6 +28,8 @@ class Ending(StrEnum):
     CHANGED = "changed"
     """The node has taken another job, or none."""
     STOPPED = "stopped"
+    RESUMED = "resumed"
+    """The job has moved at the end of a pause, in which its node had lost leadership."""
     RECYCLED = "recycled"
     """The service has exited with 0, to be started again."""
     SHUTDOWN = "shutdown"

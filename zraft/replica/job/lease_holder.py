@@ -105,6 +105,10 @@ class LeaseHolder:
         """Proof that an unbounded lease of an earlier process has ended; valid once this process has cleaned up."""
         self._guard_unbounded = False
         """Whether the guard was told that the lease has no deadline, because hooks are paused."""
+        self.paused_term = 0
+        """The term of the lease before the one that this node has requested last, if that was unbounded."""
+        self.has_holder_answered = False
+        """Whether the holder of that earlier lease was heard after its term."""
         self._bounded_at = -1
         """`LeaseState.changes` when this node proposed an entry that gives the lease a deadline again."""
         self._removed_holder = _NEVER
@@ -358,8 +362,20 @@ class LeaseHolder:
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
             return
         self._claim = claim
+        self._note_earlier_lease()
         self.power_off.lease_requested(now)
         self.has_called_core = True
+
+    def _note_earlier_lease(self) -> None:
+        """Keep what the job's history needs to know of the lease that the requested one replaces."""
+        held = self._machines.lease_state.held
+        self.paused_term = 0
+        self.has_holder_answered = False
+        if held is not None and held.unbounded:
+            term = self.paused_term = held.lease.term
+            self.has_holder_answered = (
+                self.notices.shown == term or self.last_holder.contact(held.lease.node).term > term
+            )
 
     def _release_unused_claim(self) -> None:
         """Publish the secret of a requested lease that this node can no longer use: no job has run under it."""
