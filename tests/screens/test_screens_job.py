@@ -15,6 +15,7 @@ from tests.replica import job_situations as situations
 from tests.replica.finishing_situations import SITUATIONS
 from tests.replica.virtual_service import Service
 from tests.screens.fixed_events import NOW_MS, elected, event, hook, table
+from tests.support.executables import write_script
 from tests.support.sandbox import sandbox
 from zraft import config
 from zraft.admin.job.history import job_runs
@@ -235,3 +236,16 @@ def job_set(place, monkeypatch, capsys):
 def test_job_set(transcript, job_set, *, name, situation, words, statuses):
     command = f"zraft job set {words}"
     transcript(f"job_set_{name}", situation, command, job_set(command, statuses()))
+
+
+SHORT = "--follower-timeout 2 --grace 1"
+
+
+def test_hook_files_get_no_note_but_the_one_on_sharing_a_machine(job_set, place):
+    for name in ("start.sh", "stop.sh"):
+        write_script(place / name, "true")
+    lines = job_set(
+        "zraft job set --cwd . --leader-script start.sh --follower-script stop.sh " + SHORT, five()
+    ).splitlines()
+    assert lines[0].startswith("Leader hook: ") and "four arguments" in lines[0]
+    assert ["5 nodes run on this machine" in line for line in lines if "note:" in line] == [True]

@@ -15,6 +15,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from zraft.admin.job.handover import move_at_resume
 from zraft.admin.job.power_offs import PowerOff
 from zraft.admin.job.reread import reread_everywhere
 from zraft.admin.job.short_grace import resume_note
@@ -386,6 +387,8 @@ def pause(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJso
 def resume(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Start and stop hooks again.
 
+    If the leader has changed during the pause, the job moves to it.
+
     First, all nodes read each env_file again. A job that still runs keeps its variables until zraft job restart.
     """
     _set_paused(False, config_file, timeout, as_json)
@@ -396,7 +399,7 @@ def _set_paused(paused: bool, config_file: ConfigFile, timeout: float, as_json: 
     note_which(config, config_file)
     # Before a resume, all nodes read their env_file again. This has a note on each node that has not.
     reread_notes = [] if paused else reread_everywhere(config, timeout)
-    statuses = {} if paused else ask_all(config)[1]  # A resume may deny the job its stop grace.
+    statuses = {} if paused else ask_all(config)[1]  # A resume may move the job, and deny it its stop grace.
     with Client(config, timeout_s=timeout) as client:
         set_state = client.pause_hooks if paused else client.resume_hooks
         set_state()
@@ -404,3 +407,5 @@ def _set_paused(paused: bool, config_file: ConfigFile, timeout: float, as_json: 
         print_note(line)
     text = _PAUSED if paused else "hooks are active"
     print(json.dumps({"paused": paused}) if as_json else text)
+    if move := move_at_resume(statuses):
+        (print_note if as_json else print)(move)

@@ -17,7 +17,7 @@ from zraft.admin.observe.verdict import ProcessState, groups_of, judge
 from zraft.client.observe.elections import ElectionRecord, merged_elections
 from zraft.client.observe.leader_periods import JudgedPeriod, judged_periods
 from zraft.client.transport.status import newest
-from zraft.monitor.cluster_view import ClusterView, Row
+from zraft.monitor.cluster_view import DOWN_AFTER_MS, ClusterView, Row
 from zraft.monitor.feed_events import OWN_TYPES, FeedBody, GoneEvent, LogPart, SupervisorEvent, feed_body
 from zraft.monitor.logs import LogGrid, LogTable
 from zraft.monitor.node_row import Cluster, NodeRow, Seen, node_row
@@ -45,7 +45,7 @@ from zraft.wire.voter_count import voter_count
 EVENTS_MAX = 3_000
 """How many events are kept for what happened, and how many votes."""
 ASKING_MS = 1_000
-"""How long it may take until the first node answers. Before that, its silence says nothing."""
+"""How long it may take until a node answers. Before that, its silence says nothing."""
 NEWS_S = 60.0
 """For how long after an election the cluster's status names the previous leader."""
 _PROCESS_STATES = {"started": "running", "resumed": "running", "ended": "backoff"}
@@ -77,6 +77,8 @@ class Scene(NamedTuple):
     """Whether the supervisor on this host is known to run."""
     lines: Lines | None = None
     """The newest lines of `rows`; None for the events that nodes have recorded, which lack such lines."""
+    is_asking: bool = False
+    """Whether the first answers are still due, so that the verdict and the rows would be a false alarm."""
 
 
 class _EventBuffer:
@@ -271,7 +273,16 @@ class MonitorModel:
             logs=self._logs.grid(chosen, now_ms),
             is_supervised=self._has_supervisor,
             lines=self._tails.lines() if self._counts_silence else None,
+            is_asking=self._is_asking(verdict, now_ms),
         )
+
+    def _is_asking(self, verdict: Verdict, now_ms: float) -> bool:
+        """Return whether a node may yet send its first status. Without a leader, a busy host gets more time."""
+        limit_ms = DOWN_AFTER_MS if verdict.level is Level.NO_LEADER else ASKING_MS
+        if self._begun_ms is None or now_ms - self._begun_ms >= limit_ms:
+            return False
+        ended = {name for name, process in self._processes.items() if process.state != "running"}
+        return not {*self._nodes} <= {*self._status_arrived_at, *self._gone, *ended}
 
     @property
     def _known_members(self) -> tuple[NodeId, ...]:

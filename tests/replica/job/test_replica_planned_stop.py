@@ -3,6 +3,7 @@
 import pytest
 
 from tests.replica.virtual_service import FAILS, Service
+from zraft.admin.job.handover import move_at_resume
 from zraft.admin.job.short_grace import resume_note
 from zraft.config.job.definition import Mode
 from zraft.hooks.programs import Program
@@ -214,6 +215,29 @@ def test_transfer_during_a_pause_leaves_the_job_running():
     assert (cluster.graces, cluster.standby.role) == ([], Role.LEADER)
     assert "only --grace" in resume_note(cluster.status(cluster.first))
     assert cluster.first.replica.placement.finish_before_shutdown()
+
+
+@pytest.mark.parametrize("cause", ["", "transfer"])
+def test_resume_says_whether_it_moves_the_job(cause):
+    cluster = Worker(stop_grace_ms=0)
+    cluster.call(cluster.first, HooksPause(0, paused=True))
+    cluster.plan(cause)
+    said = move_at_resume({node.id: cluster.status(node) for node in cluster.running})
+    assert said == (f"the job moves from {cluster.first.id} to {cluster.standby.id}" if cause else "")
+    cluster.call(cluster.led(), HooksPause(0, paused=False))
+    assert not move_at_resume({node.id: cluster.status(node) for node in cluster.running})
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_start_of_the_next_run_records_a_pause(is_paused):
+    cluster = Worker(stop_grace_ms=0)
+    term = cluster.status(cluster.first).term
+    cluster.call(cluster.first, HooksPause(0, paused=is_paused))
+    cluster.plan("transfer")
+    cluster.call(cluster.standby, HooksPause(0, paused=False))
+    cluster.run(20_000)
+    (start,) = [each.data for each in cluster.standby.events if each.data.get("event") == "leader"]
+    assert (start.get("paused_term"), start.get("holder_answered")) == ((term, True) if is_paused else (None, None))
 
 
 def test_leader_hook_that_has_exited_has_nothing_to_finish():

@@ -353,3 +353,12 @@ def test_wait_ignores_an_earlier_failure_and_exit_code_75():
     crash(service, code=75)
     assert awaited_run(service.statuses(), 1_000).readiness == "starting"
     assert awaited_run(service.statuses(), 5_000).readiness == "failed"
+
+
+@pytest.mark.parametrize(("had_job", "since"), [(False, 60_000), (True, 0)])
+def test_time_without_a_job_is_no_outage(had_job, since):
+    history = RunHistory("n1", has_script=had_job)
+    history.observe(1, 0, has_leader=True, is_paused=False)
+    history.job_changed(has_script=True)
+    history.observe(1, 60_000, has_leader=True, is_paused=False)
+    assert history.unready_since == since

@@ -1,4 +1,4 @@
-"""Follows the stop of the job on the former leader, after a transfer of leadership."""
+"""Follows the stop of the job on the former leader, after a transfer of leadership or the end of a pause."""
 
 from math import inf
 
@@ -7,7 +7,10 @@ from zraft.client.observe.ready_wait import Statuses
 from zraft.config import Config
 from zraft.job.state.job_state import job_state
 from zraft.job.state.job_words import explain, handover
+from zraft.job.state.standbys import failback_warning
+from zraft.raft.policy import Rank
 from zraft.system.clock import monotonic
+from zraft.wire.fitness import Condition, rank_of
 
 CLEANUP_S = 1.0
 """How long to wait for a follower hook alone. One that takes longer is reported, and goes on."""
@@ -44,3 +47,21 @@ def handover_note(statuses: Statuses) -> str:
         return ""
     words = explain(job) if job.is_blocked else None
     return (words or handover(job.facts)).line
+
+
+def move_at_resume(statuses: Statuses) -> str:
+    """Return where the job goes when a pause ends, from the statuses before that; empty if it is left alone."""
+    job = job_state(statuses)
+    leader = job.facts.leader
+    lease = job.facts.lease
+    if leader is None or lease.node is None or not (job.is_paused and job.facts.has_job) or job.stop is not None:
+        return ""
+    rank = rank_of(job.facts.conditions.get(leader.node, Condition()))
+    keeps_leading = rank is Rank.FIT and not failback_warning(statuses, leader.node)
+    if lease.node != leader.node:
+        target = leader.node if keeps_leading else "the next leader"
+        wait = "" if statuses.get(lease.node) else f", once it is known to have stopped on {lease.node}"
+        return f"the job moves from {lease.node} to {target}{wait}"
+    if not keeps_leading:
+        return f"the job moves away from {lease.node} if a better node can take over"
+    return "" if lease.held else f"the job restarts on {lease.node}, because leadership changed during the pause"

@@ -36,11 +36,18 @@ _OBSTACLES = (
 
 
 def start_job(
-    config: Config, timeout_s: float | None, watch_s: float | None, note: Note, assume_stopped: NodeId | None = None
+    config: Config,
+    timeout_s: float | None,
+    watch_s: float | None,
+    note: Note,
+    assume_stopped: NodeId | None = None,
+    *,
+    progress: Note | None = None,
 ) -> JobState:
     """End the stop; return the job's state once its run is ready, and has lasted for `watch_s`.
 
-    `assume_stopped` is a node that the job waits for, and on which the operator knows it to be down.
+    `assume_stopped` is a node that the job waits for, and on which the operator knows it to be down. For
+    `progress`, see `StartWait`.
 
     Raises `InvalidRequest` or `Unavailable` if the job stays stopped, and `ZraftError` if the run fails or is late.
     """
@@ -61,7 +68,7 @@ def start_job(
     set_stopped(config, statuses, timeout_s, is_stopped=False)
     for line in not_reread:
         note(line)
-    return await_start(config, StartWait(began, timeout_s, watch_s, note, done=done), assumed)
+    return await_start(config, StartWait(began, timeout_s, watch_s, note, done=done, progress=progress), assumed)
 
 
 def await_start(config: Config, wait: "StartWait", assumed: AssumedStop | None = None) -> JobState:
@@ -86,11 +93,13 @@ def _check_leaders_files(config: Config, job: JobState) -> None:
         raise InvalidRequest(f"the job stays stopped, since {name} cannot read its files: {reply.message}")
 
 
-def default_watch_s(leader: Status, note: Note) -> float:
+def default_watch_s(leader: Status, progress: Note) -> float:
     """Return how long to watch a new run on this node, and say so."""
     if leader.outage is not None and leader.outage.has_check:
         return 0.0
-    note(f"the job has no health check, so this command watches the new run for {WATCH_S:g} s; --watch changes that")
+    progress(
+        f"the job has no health check, so this command watches the new run for {WATCH_S:g} s; --watch changes that"
+    )
     return WATCH_S
 
 
@@ -98,7 +107,8 @@ class StartWait:
     """Waits for a ready run after a start. The caller polls the statuses, and passes them to `take`. No I/O.
 
     `done` says what the command has already done, if anything, and begins each error message. A run counts as new from
-    the time `since` on, which defaults to `began`, the start of the wait.
+    the time `since` on, which defaults to `began`, the start of the wait. `progress`, if given, takes the place of
+    `note` for the steps of a healthy start.
     """
 
     def __init__(
@@ -110,6 +120,7 @@ class StartWait:
         *,
         done: str = "",
         since: float | None = None,
+        progress: Note | None = None,
     ) -> None:
         self._began = began
         self._since = began if since is None else since
@@ -117,6 +128,7 @@ class StartWait:
         self._timeout_s = timeout_s
         self._watch_s = watch_s
         self._note = note
+        self._progress = progress or note
         self._started_at = inf
         """When the ready run started, on the caller's clock; infinite until one is seen."""
         self._finish = FinishWatch(note)
@@ -159,5 +171,5 @@ class StartWait:
             return True
         self._started_at = min(self._started_at, now - job.run.told.ago_ms / 1_000)
         if self._watch_s is None and self._started_at >= self._since:  # An older run needs no watch by default.
-            self._watch_s = default_watch_s(job.facts.nodes.known[job.run.node], self._note)
+            self._watch_s = default_watch_s(job.facts.nodes.known[job.run.node], self._progress)
         return now >= self._started_at + (self._watch_s or 0)

@@ -41,6 +41,17 @@ _SYNONYMS = {
 """Verbs of other tools, with those of zraft for the same thing."""
 _STATUS_SYNONYMS = {"health": "status", "top": "monitor", "watch": "monitor"}
 """Commands with which other tools show the overall state, and the zraft command for each."""
+_ELSEWHERE = {
+    "zraft job check": "zraft hooks check",
+    "zraft job drain": "zraft member drain NODE",
+    "zraft job move": "zraft leader --transfer NODE",
+    "zraft job pause": "zraft hooks pause",
+    "zraft job resume": "zraft hooks resume",
+    "zraft job transfer": "zraft leader --transfer NODE",
+    "zraft job undrain": "zraft member undrain NODE",
+    "zraft job unpause": "zraft hooks resume",
+}
+"""Commands that people look for in the wrong group, each with the one that does it."""
 _OFTEN_LEFT_OUT = ("cluster", "kv")
 """Groups whose commands people also type without the name of the group, such as ``zraft start``."""
 _ALIKE_ABOVE = 0.8
@@ -64,6 +75,8 @@ def _unknown_command(context: Any, arguments: Sequence[str]) -> ConfigError:
     group = context.command
     # The path is "zraft" and the names of the groups, so the unknown word is the next one after those names.
     word = [each for each in arguments if each != "--"][len(path.split()) - 1]
+    if meant := _ELSEWHERE.get(f"{path} {word}"):
+        return ConfigError(f"No such command {word!r}; did you mean: {meant}; see {path} --help")
     known = group.list_commands(context)
     subcommands = {
         name: group.get_command(context, name).list_commands(context) for name in _OFTEN_LEFT_OUT if name in known

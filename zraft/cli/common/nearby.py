@@ -19,6 +19,7 @@ from zraft.config import Config
 from zraft.config.endpoints import is_private
 from zraft.config.places import CHECKOUT, FILE, LOCK, run_directory
 from zraft.errors import ConfigError
+from zraft.text import one_line
 
 _SHIPPED_CHECKSUM = 0xF66BA7B3
 """CRC-32 of the settings in the checkout's file as it is shipped. There is no unedited copy to compare it with."""
@@ -66,9 +67,9 @@ def note_checkout(stopped: str | Path) -> None:
 
 
 def note_unread_checkout(file: Path) -> None:
-    """Note that a start reads `file`, if the user has edited the checkout's file instead."""
+    """Say that a start reads `file`, if the user has edited the checkout's file instead."""
     if os.path.isfile(CHECKOUT) and not CHECKOUT.samefile(file) and _is_checkout_edited():
-        print_note(f"this cluster reads {file}, not {CHECKOUT}")
+        print(one_line(f"this cluster reads {file}, not {CHECKOUT}"), file=sys.stderr)
 
 
 def _is_checkout_edited() -> bool:

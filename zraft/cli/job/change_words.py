@@ -21,6 +21,7 @@ from zraft.job.checking.summary import FILE_ARGUMENTS, is_hook_file
 from zraft.job.compare import Values, reported_job
 from zraft.job.hook_names import name_in
 from zraft.job.saved_job import Difference, shown
+from zraft.job.shell_words import variables_read
 
 _PARTS = {
     "leader.command": "command",
@@ -33,7 +34,7 @@ _PARTS = {
 }
 """The main parts of a job by their keys. A change of one of them always gets a line."""
 _IMPLIED = ("inherit_env",)
-"""Settings that ``-- CMD`` implies. They get no line, because the note on variables says what matters."""
+"""Settings that ``-- CMD`` implies. They get no line, because the line on variables says what matters."""
 
 
 def all_lines(change: Change) -> Iterator[str]:
@@ -67,21 +68,44 @@ def kept(change: Change) -> Values:
     return {key: change.new[key] for key in keys if key in change.new and change.new[key] == change.old.get(key)}
 
 
-def notes(change: Change) -> Iterator[str]:
-    """Yield which variables, arguments and directories the job and its hooks get, where that may surprise."""
-    new = change.new
-    advice = f"put them into {file}" if (file := new.get("leader.env_file")) else "use --script-env-file FILE"
+def with_arguments(lines: list[str], change: Change) -> list[str]:
+    """Return the lines of a change. If it sets a hook file, the first one also names the arguments of that."""
+    scripts = Job.of(change.after.hooks).scripts
+    if lines and any(is_hook_file(scripts[event]) for event in change.edit.new_scripts):
+        return [f"{lines[0]}; {FILE_ARGUMENTS}", *lines[1:]]
+    return lines
+
+
+def variable_lines(change: Change) -> Iterator[str]:
+    """Yield which variables a new job gets, unless `notes` warns of that."""
+    if not _reads_shell(change):
+        yield from _about_variables(change)
+
+
+def _reads_shell(change: Change) -> bool:
+    """Return whether the command of a new job names a variable of this shell."""
+    typed = change.edit.job_line
+    return typed is not None and any(name in os.environ for name in variables_read(typed.line))
+
+
+def _about_variables(change: Change) -> Iterator[str]:
+    advice = f"put them into {file}" if (file := change.new.get("leader.env_file")) else "use --script-env-file FILE"
     if change.edit.job_line:
         yield f"environment variables are not saved; {advice}"
-    elif "leader" in change.edit.new_scripts and not bundled.is_own(Job.of(change.after.hooks).leader):
-        yield "an unchanged sample runs, but does not count as a job; its lines are in zraft cluster logs"
-    elif "leader" in change.edit.new_scripts:
+    elif "leader" in change.edit.new_scripts and bundled.is_own(Job.of(change.after.hooks).leader):
         yield f"the leader hook does not inherit your environment; to give it variables, {advice}"
+
+
+def notes(change: Change) -> Iterator[str]:
+    """Yield what runs, with which variables and in which directories, where that may surprise."""
+    new = change.new
+    if _reads_shell(change):
+        yield from _about_variables(change)
+    if "leader" in change.edit.new_scripts:
+        if not bundled.is_own(Job.of(change.after.hooks).leader):
+            yield "an unchanged sample runs, but does not count as a job; its lines are in zraft cluster logs"
     elif "path" in new and change.edit.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
         yield "the saved PATH stays; if it leads into the old directory, give -- CMD again together with --cwd"
-    scripts = Job.of(change.after.hooks).scripts
-    if any(is_hook_file(scripts[event]) for event in change.edit.new_scripts):
-        yield FILE_ARGUMENTS
     if "leader.cwd" in new and new.get("follower.cwd") not in (None, new["leader.cwd"]):
         yield (
             f"the leader hook runs in {new['leader.cwd']}, and the follower hook in {new['follower.cwd']};"

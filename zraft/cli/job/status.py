@@ -278,18 +278,21 @@ def _standby_fields(report: Report) -> Iterator[Field]:
     is_stopped = report.job.stop is not None
     if candidates and is_stopped:
         yield "Standbys", f"{candidates} (once the job is started)"
+    elif not candidates and any(each.is_last_resort for each in standbys):
+        yield "Standbys", "none that is fit; an unfit one is the last resort"
     else:
         yield "Standbys", candidates or "none"
     if any(each.takeover is Takeover.NEEDS_HOLDER for each in standbys):
         yield "", "but if the job's host is lost, there is no quorum and no failover. Run: zraft status"
-    names_by_obstacle: dict[str, list[NodeId]] = {}
+    names_by_obstacle: dict[tuple[str, bool], list[NodeId]] = {}
     obstacles = OBSTACLES if report.job.facts.finishing_run is None else _OBSTACLES_WHILE_FINISHING
     for each in standbys:
         if each.takeover in obstacles:
             obstacle = obstacles[each.takeover].format(detail=_obstacle_detail(each))
-            names_by_obstacle.setdefault(obstacle, []).append(each.node)
-    for obstacle, names in names_by_obstacle.items():
-        yield "", f"{', '.join(names)} cannot take over: {obstacle}"
+            names_by_obstacle.setdefault((obstacle, each.is_last_resort), []).append(each.node)
+    for (obstacle, is_last_resort), names in names_by_obstacle.items():
+        unfit = "are unfit" if names[1:] else "is unfit"
+        yield "", f"{', '.join(names)} {unfit if is_last_resort else 'cannot take over'}: {obstacle}"
 
 
 def _obstacle_detail(standby: Standby) -> str:

@@ -88,7 +88,8 @@ def start(
     """
     config = client_config(config_file)
     note_which(config, config_file)
-    job = start_job(config, timeout, watch, print_note, assume_stopped)
+    progress = print_note if as_json else print_wrapped
+    job = start_job(config, timeout, watch, print_note, assume_stopped, progress=progress)
     if job.cause is Cause.CRASH_LOOP:
         print_note("the status stays FAILING until this run has outlasted the crash loop before it")
     text = "nothing is stopped now, but no node has a job" if job.node is None else f"the job is ready on {job.node}"

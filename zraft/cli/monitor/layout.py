@@ -115,6 +115,10 @@ def frame(
 
     `texts` are log lines or events, for the views that show them.
     """
+    if scene.is_asking:  # No node is known to be down yet.
+        scene = scene._replace(
+            rows=[row if row.is_up else row._replace(mark=" ", state="asking") for row in scene.rows]
+        )
     style = _Style(colour=colour)
     top = [*_verdict(scene, look, columns, style), ""]
     if look.view == "entries":
@@ -132,10 +136,12 @@ def frame(
 def _verdict(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
     """Return the top lines: the health of the cluster, the advice, and the clock at the end of the last line."""
     verdict = scene.verdict
+    clock_text = f"{look.note}  {clock(scene.wall_ms)} UTC".lstrip()
+    if scene.is_asking:
+        return [fit("Asking the nodes ...", columns), fit(f"{clock_text:>{columns}}", columns)]
     first_row, *further_rows = wrap(
         one_line(f"{verdict.level}  {verdict.text}"), columns, subsequent_indent="     "
     ) or [""]
-    clock_text = f"{look.note}  {clock(scene.wall_ms)} UTC".lstrip()
     width_beside_clock = max(10, columns - len(clock_text) - 6)
     # The advice follows the first line. Its last statement shares a row with the clock, so it gets less width.
     *statements, closing = [one_line(line).strip() for line in verdict.lines()[1:]] or [""]
@@ -374,7 +380,7 @@ def _group(group: Sequence[str], scene: Scene) -> str:
 
 def _votes(scene: Scene) -> list[str]:
     """Return the last elections; without a leader, the election in progress and the votes that it needs."""
-    if scene.verdict.level is not Level.NO_LEADER:
+    if scene.is_asking or scene.verdict.level is not Level.NO_LEADER:
         shown = scene.elections[-_ELECTIONS_MAX:]
         return ["LAST ELECTIONS", *(_election(each.term, one, scene) for each in shown for one in each.candidacies)]
     candidates = [node.name for node in scene.nodes if node.mark == "?"]

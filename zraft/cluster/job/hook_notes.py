@@ -26,10 +26,13 @@ _WITH_OUTPUT = ("TRACE", "DEBUG", "INFO")
 """The log levels at which the output of hooks is logged."""
 
 
-def hook_notes(settings: Config, *, is_job_new: bool = True, is_supervised: bool = False) -> list[str]:
+def hook_notes(
+    settings: Config, *, is_job_new: bool = True, is_supervised: bool = False, above_ms: float = 0
+) -> list[str]:
     """Return what the user must know of their own hooks. That depends on the configuration, never on their code.
 
     `is_job_new` is False for a start that only repeats an earlier one. For `is_supervised`, see `one_machine_notes`.
+    The time of a failover gets a note only if it is above `above_ms`.
     """
     job = Job.of(settings.hooks)
     if job.leader is None or not bundled.is_own(job.leader):
@@ -38,7 +41,7 @@ def hook_notes(settings: Config, *, is_job_new: bool = True, is_supervised: bool
     if is_job_new:
         notes += one_machine_notes(settings, is_supervised=is_supervised)
     if is_job_new and has_failover_note(settings):
-        notes.append(_failover_note(settings))
+        notes += _failover_notes(settings, above_ms)
     return notes
 
 
@@ -75,19 +78,21 @@ def has_failover_note(settings: Config) -> bool:
     return bundled.job_mode(job) is Mode.ONESHOT or hook_settings(settings, "", {}).cleaner is not None
 
 
-def _failover_note(settings: Config) -> str:
+def _failover_notes(settings: Config, above_ms: float) -> list[str]:
     """Return how long the job pauses when the host of the leader is lost, and which setting shortens that."""
     loss = host_loss(hook_settings(settings, "", {}), settings.election.timeout_upper_ms)
     assert loss is not None, "the leader hook is the user's own"
+    if loss.pause_ms <= above_ms:
+        return []
     if loss.power_off_ms is not None:
-        return f"after the loss of the leader's host, the job pauses {with_power_off(loss.power_off_ms)}."
+        return [f"after the loss of the leader's host, the job pauses {with_power_off(loss.power_off_ms)}."]
     setting = next((flag.name for flag in FLAGS.values() if flag.key == loss.setting), loss.setting)
     follower = Job.of(settings.hooks).follower
     is_sample = follower is not None and bundled.is_default(follower) and follower.timeout_ms is None
     if is_sample and loss.setting == FLAGS["follower_timeout_s"].key:
         setting = "hooks.timeout_ms"  # The flag is refused if only the supervisor has added that hook.
     seconds = loss.pause_ms / 1_000
-    return f"if the leader's host is lost, a failover takes about {seconds:.0f} s. To shorten that, lower {setting}."
+    return [f"if the leader's host is lost, a failover takes about {seconds:.0f} s. To shorten that, lower {setting}."]
 
 
 def logs_output(settings: Config) -> bool:

@@ -28,7 +28,9 @@ class RunHistory:
         self._has_script = has_script
 
     def job_changed(self, *, has_script: bool) -> None:
-        """Follow another job of this node, or none."""
+        """Follow another job of this node, or none. The time without a job was no outage."""
+        if not self._has_script:
+            self.unready_since = inf
         self._has_script = has_script
         self.heard(self.newest)
 
