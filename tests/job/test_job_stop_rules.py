@@ -161,3 +161,9 @@ def test_no_command_waits_for_a_stopped_job():
     run, statuses = await_run(looks.pop, 0, float("inf"), "n1")
     assert run.is_stopped and "zraft job start" in run.text
     assert [*drain_notes("n1", run, statuses)] == []
+
+
+def test_watch_of_a_healthy_start_is_no_note():
+    notes, steps = [], []
+    StartWait(0, 60, None, notes.append, progress=steps.append).take(situations.running(), 1_000)
+    assert not notes and ["watches the new run" in each for each in steps] == [True]
