@@ -11,6 +11,15 @@ from tests.gateway.gateway_rig import Gateway
 from tests.support.awaiting import PATIENCE_S
 from zraft import Client
 
+TEXTS = (
+    "\u0645\u06cc\u200c\u0631\u0648\u0645",
+    "山田\u3000太郎",
+    "prix\xa0: 1\u202f000",
+    "👩\u200d👩\u200d👧",
+    "C:\\new\\\\xff",
+)
+"""Ordinary texts that Python would escape."""
+
 
 class Site(NamedTuple):
     gateway: Gateway

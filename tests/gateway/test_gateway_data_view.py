@@ -5,13 +5,15 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 from urllib.parse import urlencode
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.gateway.data_rig import Site, site_of
+from tests.gateway.data_rig import TEXTS, Site, site_of
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 from zraft.client.lock_holders import Contender
@@ -19,6 +21,7 @@ from zraft.client.transactions import Delete
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.ui import data_view, key_list, lock_list, write_rate
 from zraft.gateway.ui.key_list import ROWS, TEXT_BYTES, KeyList, beginning, typed
+from zraft.gateway.ui.shown_text import shown
 from zraft.gateway.ui.write_rate import Sample, WriteRate, spans
 from zraft.machines.kv.commands import printable
 
@@ -66,11 +69,37 @@ def test_backslash_without_escape_is_itself(text: str) -> None:
     assert typed(text) == text.encode()
 
 
+@pytest.mark.parametrize("text", [*TEXTS, "\u200f\u05d0\u200e", "soft\xadhyphen", "\ue000\U0001fae9"], ids=ascii)
+def test_ordinary_text_is_shown_as_it_is(text: str) -> None:
+    assert shown(text.encode()) == beginning(text.encode())["text"] == text
+    assert beginning(msgspec.msgpack.encode({text: [text]}))["text"] == f"{{'{text}': ['{text}']}}"
+
+
+def test_escapes_are_set_apart_from_typed_backslashes() -> None:
+    pieces = ["\\n", "\\n", "\\xff", "\\xff", "", "\\u0085", "", "\\u2066", "", "\\x7f", ""]
+    assert shown(b"\\n\n\\xff\xff" + "\x85\u2066\x7f".encode()) == pieces
+
+
+def test_long_value_of_msgpack_is_cut() -> None:
+    value = beginning(msgspec.msgpack.encode([1_000] * 1_000))
+    assert (len(value["text"]), value["is_cut"]) == (TEXT_BYTES, True)
+
+
+@pytest.mark.parametrize(
+    ("start", "entries", "meant"),
+    [(b"", [1], b"a\\n"), (b"", [], b"a\n"), (b"a\\nb", [], b"a\\n"), (b"a\nb", [1], b"a\n")],
+)
+def test_prefix_has_escapes_only_if_it_finds_nothing_as_it_is(start: bytes, entries: list[int], meant: bytes) -> None:
+    store = SimpleNamespace(kv=SimpleNamespace(read=AsyncMock(return_value=SimpleNamespace(entries=entries))))
+    assert asyncio.run(KeyList(store).meant(r"a\n", start)) == meant
+    assert asyncio.run(KeyList(store).meant(r"a\\n", b"")) == rb"a\\n"
+
+
 @pytest.mark.parametrize(
     ("value", "text", "is_binary", "is_cut"),
     [
         (b"", "", False, False),
-        ("é\n\u202e".encode(), "é\\n\\u202e", False, False),
+        ("é\n\u202e".encode(), ["é", "\\n", "", "\\u202e", ""], False, False),
         (b"a" * TEXT_BYTES, "a" * TEXT_BYTES, False, False),
         (b"a" * (TEXT_BYTES - 1) + "é".encode(), "a" * (TEXT_BYTES - 1), False, True),
         (b"a\xc3", "61 c3", True, False),
@@ -89,15 +118,15 @@ def test_beginning_of_a_value(value: bytes, text: str, is_binary: bool, is_cut: 
 def test_pages_have_each_key_once_in_both_directions(site: Site, prefix: bytes, count: int) -> None:
     keys = [prefix + bytes([4 * number]) for number in range(count)]
     put(site, keys + ([b"p", b"p0", b"\xfe"] if prefix else []))
-    wanted, shown = [*map(printable, keys)], printable(prefix)
-    pages = [listed(site, prefix=shown)]
+    wanted, text = [*map(shown, keys)], "".join(shown(prefix))
+    pages = [listed(site, prefix=text)]
     while pages[-1]["next"] is not None:
-        pages.append(listed(site, prefix=shown, start=pages[-1]["next"]))
+        pages.append(listed(site, prefix=text, start=pages[-1]["next"]))
     assert [key for page in pages for key in names(page)] == wanted
     assert [(page["before"], page["count"]) for page in pages] == [(at, count) for at in range(0, count or 1, ROWS)]
     page, before = {"start": "", "before": 1}, count
     while page["before"]:
-        page, before = listed(site, prefix=shown, start=page["start"], back=True), max(0, before - ROWS)
+        page, before = listed(site, prefix=text, start=page["start"], back=True), max(0, before - ROWS)
         assert (names(page), page["before"], page["count"]) == (wanted[before : before + ROWS], before, count)
 
 
@@ -118,7 +147,7 @@ def test_row_follows_its_key(site: Site) -> None:
         (row,) = listed(site)["rows"]
         assert site.ask("GET", f"/{row.pop('address')}").body == row.pop("value")["text"].encode() == b"new"
     revisions = {"create_revision": created, "mod_revision": changed, "version": 2}
-    assert row == {"key": "/a &+\\xff", "is_lock": False, "lease": f"{lease.number:x}", **revisions}
+    assert row == {"key": ["/a &+", "\\xff", ""], "is_lock": False, "lease": f"{lease.number:x}", **revisions}
 
 
 @pytest.mark.processes
@@ -178,7 +207,7 @@ def test_locks_tell_of_strangers_elections_and_keys_in_the_way(site: Site) -> No
         )["locks"]
     place = {"holds": False, "host": None, "pid": None, "token": token, "lease": f"{lease.number:x}", "value": ""}
     assert taken == {"name": "taken", "taken_by": "taken/plain", "places": [place], "count": 1}
-    assert [(each["holds"], each["value"]) for each in boss["places"]] == [(True, "me\\n")]
+    assert [(each["holds"], each["value"]) for each in boss["places"]] == [(True, ["me", "\\n", ""])]
 
 
 def test_many_locks_are_cut_and_read_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -260,8 +289,8 @@ def test_trail_has_the_last_moves_of_the_escort(site: Site) -> None:
     [
         (b"\xa4blue", "'blue'"),
         (b"\x08", "8"),
-        (b"\x82\xa1a\x92\x01\xc0\x02\xc4\x01\xff", "{'a': [1, None], 2: b'\\xff'}"),
-        (b"\xa3\xe2\x80\xae", "'\\u202e'"),
+        (b"\x82\xa1a\x92\x01\xc0\x02\xc4\x01\xff", ["{'a': [1, None], 2: b'", "\\xff", "'}"]),
+        (b"\xa3\xe2\x80\xae", ["'", "\\u202e", "'"]),
         (b"\xa4blue and more", None),
         (b"\xdd\xff\xff\xff\xff", None),
         (b"\x91" * 100_000 + b"\x01", None),
@@ -270,8 +299,8 @@ def test_trail_has_the_last_moves_of_the_escort(site: Site) -> None:
     ids=lambda each: repr(each)[:20],
 )
 def test_whole_value_of_msgpack_is_decoded_and_marked(value: bytes, text: str | None) -> None:
-    shown = beginning(value)
-    assert (shown["text"] if shown.get("is_msgpack") else None) == text
+    found = beginning(value)
+    assert (found["text"] if found.get("is_msgpack") else None) == text
 
 
 def test_single_character_is_shown_as_a_number_of_msgpack_too() -> None:

@@ -17,7 +17,8 @@ from pathlib import Path
 import pytest
 
 from tests.gateway.browser import PROGRAM, Browser, Tab, browsing
-from tests.gateway.data_rig import Site, site_of
+from tests.gateway.data_rig import TEXTS, Site, site_of
+from tests.gateway.drillpage import click
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.proxy import needs_nginx, proxying
 from tests.keys.keyed_cluster import keyed_cluster
@@ -192,6 +193,41 @@ def test_markup_stays_text_in_every_look(browser: Browser, site: Site, url: str)
             assert "owned" not in tab.run("document.title")
 
 
+def test_text_is_shown_as_it_is_and_escapes_look_different(browser: Browser, site: Site) -> None:
+    for text in TEXTS:
+        site.client.kv.put(f"~/{text}", text)
+    site.client.kv.put(b"~/\n\xff", "a\u202eb")
+    with site.client.lock(TEXTS[0]), opened(browser, f"{site.gateway.url}/#data?prefix=~/") as tab:
+        tab.until("#range", "6 keys")
+        tab.until("#locks", TEXTS[0])
+        assert [tab.text("#keys").count(text) for text in TEXTS] == [2] * len(TEXTS)
+        marked = """[...document.querySelectorAll('#keys *')].filter((each) => each.matches('span')
+            && getComputedStyle(each).backgroundColor !== getComputedStyle(each.parentNode).backgroundColor)"""
+        assert tab.run(f"{marked}.map((each) => each.textContent)") == [r"\n", r"\xff", r"\u202e"]
+        for prefix, key in ((r"~/C:\n", TEXTS[-1]), (r"~/\n", r"\n\xff"), ("~/C:\\new\\\\", TEXTS[-1])):
+            tab.run("document.getElementById('prefix').select()")
+            tab.ask("Input.insertText", text=prefix)
+            tab.until("#range", "1 key")
+            assert tab.text("#keys a") == f"~/{key}"
+
+
+def test_back_returns_to_the_same_page_of_keys(browser: Browser, site: Site) -> None:
+    with opened(browser, f"{site.gateway.url}/#data?prefix=users/") as tab:
+        tab.until("#range", "1 to 25 of")
+        click(tab, "#next")
+        tab.until("#range", "26 to 50 of")
+        tab.run("location.hash = '#data?prefix=nothing'")
+        tab.until("#range", "No key")
+        tab.run("history.back()")
+        tab.until("#range", "26 to 50 of")
+        tab.run("addEventListener('unload', () => {})")  # The browser then does not keep the page in its memory.
+        click(tab, "#keys a")
+        tab.until("body > pre", "user 25")
+        tab.run("history.back()")
+        tab.until("#range", "26 to 50 of")
+        assert tab.run("document.getElementById('prefix').value") == "users/"
+
+
 def test_view_shows_the_data_of_the_user_first(browser: Browser) -> None:
     with site_of(1) as small, small.client.lock("job"), opened(browser, f"{small.gateway.url}/#data") as tab:
         DistDict(small.client, "app/")["sizes"] = [1, "two"]
@@ -284,10 +320,13 @@ def test_view_says_that_there_is_no_leader_and_goes_on(browser: Browser, site: S
         assert "user 1" in tab.text("#keys")
         if pictures := os.environ.get("ZRAFT_PICTURES"):
             tab.photograph(Path(pictures) / "no-leader.png")
+        tab.run("document.getElementById('prefix').select()")
+        tab.ask("Input.insertText", text="users/000002")
+        assert (tab.text("#keys"), tab.text("#range")) == ("", "Not read yet.")
         for node in ("n1", "n2"):
             clusters.control_line("start", node)
         clusters.remember()
-        site.client.kv.put("users/000001", b"back again")
+        site.client.kv.put("users/000002", b"back again")
         tab.until("#keys", "back again")
         assert tab.text("#leaderless") == ""
 

@@ -1,6 +1,6 @@
 // Keeps one part of the page fresh, by asking the gateway again and again.
 
-import {byId, say} from './elements.js';
+import {addressOf, byId, say} from './elements.js';
 
 const PATIENCE_MS = 20000;
 const AGAIN_MS = 2000;
@@ -48,7 +48,7 @@ export class Asking {
   async #fetch(ended) {
     const signal = AbortSignal.any([ended, AbortSignal.timeout(PATIENCE_MS)]);
     try {
-      const answer = await fetch(`data/${this.#name}?${new URLSearchParams(this.#options())}`, {signal});
+      const answer = await fetch(addressOf(`data/${this.#name}?${new URLSearchParams(this.#options())}`), {signal});
       if (answer.ok) return {found: await answer.json()};
       const isOwn = answer.headers.get('Content-Type') === 'application/json'; // A proxy has pages of its own.
       const reason = (isOwn && (await answer.json()).error) || `status ${answer.status}`;

@@ -5,6 +5,9 @@ const drawnFrom = new WeakMap(); // For each element of `fill`: its item, as JSO
 
 export const still = matchMedia('(prefers-reduced-motion: reduce)');
 
+// `fetch` refuses a relative path if the page was opened with a password in its address. `location` lacks that.
+export const addressOf = (path) => new URL(path, location.origin + location.pathname).href;
+
 export const byId = (id) => document.getElementById(id);
 
 export function make(tag, values = {}, ...children) {
@@ -20,6 +23,9 @@ export function shape(tag, values = {}, ...children) {
   element.append(...children);
   return element;
 }
+
+// Returns the children for a text of the store. That is a string, or a list in which plain text and escapes alternate.
+export const marked = (text) => [text].flat().map((piece, at) => (at % 2 ? make('span', {class: 'escape'}, piece) : piece));
 
 export const number = (value) => value.toLocaleString('en-US', {maximumFractionDigits: 3});
 

@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any
+from urllib.parse import unquote_to_bytes
 
 import msgspec
 from fastapi import APIRouter, FastAPI, Request
@@ -15,7 +16,7 @@ from zraft.client.asynchronous import AsyncClient
 from zraft.gateway.dependencies import Cluster
 from zraft.gateway.problems import Json
 from zraft.gateway.rest.kv import HEADERS, DataRoute
-from zraft.gateway.ui.key_list import KeyList, typed
+from zraft.gateway.ui.key_list import KeyList
 from zraft.gateway.ui.lock_list import LockList
 from zraft.gateway.ui.scene import logs_part
 from zraft.gateway.ui.write_rate import WriteRate
@@ -57,8 +58,10 @@ async def show_logs(request: Request, columns: int = NEWEST) -> Json:
 
 @router.get("/keys")
 async def list_keys(request: Request, *, prefix: str = "", start: str = "", back: bool = False) -> Json:
-    """List some keys. `KeyList.page` describes the parameters; keys are written as the page shows them."""
-    return Json(await request.app.state.key_list.page(typed(prefix), typed(start), back=back), headers=_HEADERS)
+    """List some keys. `KeyList.page` describes the parameters; `start` is in percent-encoding, as in its answers."""
+    keys: KeyList = request.app.state.key_list
+    first = unquote_to_bytes(start)
+    return Json(await keys.page(await keys.meant(prefix, first), first, back=back), headers=_HEADERS)
 
 
 @router.get("/locks")

@@ -8,6 +8,7 @@ values that stay.
 import codecs
 import re
 from collections import OrderedDict
+from itertools import chain, islice
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -16,8 +17,9 @@ import msgspec
 from zraft.client.asynchronous import AsyncClient
 from zraft.client.lock_holders import is_lock_key
 from zraft.errors import InvalidRequest
+from zraft.gateway.ui import shown_text
 from zraft.machines.kv import commands
-from zraft.machines.kv.commands import KeyValue, Range, end_of_prefix, printable
+from zraft.machines.kv.commands import KeyValue, Range, end_of_prefix
 from zraft.text import size_text
 
 ROWS = 25
@@ -56,11 +58,21 @@ class KeyList:
         self._kept: OrderedDict[bytes, _Shown] = OrderedDict()
         """The cache, by key; the least recently shown first."""
 
+    async def meant(self, text: str, start: bytes) -> bytes:
+        """Return the prefix that was typed. Backslashes begin escapes only if no key has the prefix as it is."""
+        plain = text.encode()
+        escaped = typed(text.replace(r"\\", r"\\\\"))  # The page never doubles a backslash, so two stay two.
+        if start or escaped == plain:
+            return escaped if start and not start.startswith(plain) else plain
+        found = await self._store.kv.read(Range(plain, end_of_prefix(plain), limit=1, keys_only=True, uncounted=True))
+        return plain if found.entries else escaped
+
     async def page(self, prefix: bytes, start: bytes, *, back: bool) -> dict[str, Any]:
         """Return the keys from `start` on, how many there are, and how many come before them.
 
         Only keys with `prefix` count. If there are none from `start` on, the last ones are returned. With `back`,
-        return the keys before `start` instead, or the last ones if `start` is empty.
+        return the keys before `start` instead, or the last ones if `start` is empty. The answer has ``start`` and
+        ``next`` in percent-encoding.
         """
         if start and not start.startswith(prefix):
             raise InvalidRequest("start must begin with prefix")
@@ -78,8 +90,8 @@ class KeyList:
             "rows": await self._rows(found.entries),
             "before": count_before,
             "count": count_before + found.count,
-            "start": printable(start),
-            "next": None if found.next is None else printable(found.next),
+            "start": quote(start),
+            "next": None if found.next is None else quote(found.next),
         }
 
     async def _rows(self, listed: list[KeyValue]) -> list[dict[str, Any]]:
@@ -116,7 +128,7 @@ class KeyList:
 
 def _row(entry: KeyValue, shown: _Shown) -> dict[str, Any]:
     return {
-        "key": printable(entry.key),
+        "key": shown_text.shown(entry.key),
         "address": f"kv/?key={quote(entry.key)}",  # Browsers and proxies change paths with // or .. in them.
         "value": shown.value if shown.revision == entry.mod_revision else None,
         "create_revision": entry.create_revision,
@@ -139,21 +151,23 @@ def beginning(value: bytes) -> dict[str, Any]:
         # A single ASCII byte is also a number in msgpack, so both readings are shown. A digit can only be text,
         # because zraft's client never encodes a number as such a byte.
         also = {"as_msgpack": str(value[0])} if len(value) == 1 and not value.isdigit() else {}
-        return {"text": printable(text.encode()), "is_binary": False, "is_cut": head != value, "size": size, **also}
+        return {"text": shown_text.shown(text), "is_binary": False, "is_cut": head != value, "size": size, **also}
     if (decoded := _from_msgpack(value)) is not None:
         is_cut = len(decoded) > TEXT_BYTES
-        return {"text": decoded[:TEXT_BYTES], "is_binary": True, "is_msgpack": True, "is_cut": is_cut, "size": size}
+        first = shown_text.shown(decoded[:TEXT_BYTES])
+        return {"text": first, "is_binary": True, "is_msgpack": True, "is_cut": is_cut, "size": size}
     digits = value[:BINARY_BYTES].hex(" ")
     return {"text": digits, "is_binary": True, "is_cut": len(value) > BINARY_BYTES, "size": size}
 
 
 def _from_msgpack(value: bytes) -> str | None:
-    """Return a value as Python prints it; None unless the whole value is msgpack."""
+    """Return the beginning of a decoded value, a little more than is shown; None unless all of it is msgpack."""
     if len(value) > DECODED_BYTES_MAX:
         return None
     try:
         msgspec.msgpack.decode(value, type=msgspec.Raw)  # First, since decoding trusts the lengths that a value claims.
-        return repr(msgspec.msgpack.decode(value))
+        characters = chain.from_iterable(shown_text.literal(msgspec.msgpack.decode(value)))
+        return "".join(islice(characters, TEXT_BYTES + 1))
     except (msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError):
         return None
 

@@ -8,8 +8,8 @@ from typing import Any
 from zraft.client.asynchronous import AsyncClient
 from zraft.client.lock_holders import Contender
 from zraft.gateway.shared import Shared
+from zraft.gateway.ui import shown_text
 from zraft.gateway.ui.key_list import TEXT_BYTES, beginning
-from zraft.machines.kv.commands import printable
 
 LOCKS_MAX = 100
 """How many locks are shown."""
@@ -52,8 +52,8 @@ class LockList:
 def _lock(queue: list[Contender]) -> dict[str, Any]:
     first = queue[0]
     return {
-        "name": printable(first.name),
-        "taken_by": None if first.behind is None else printable(first.behind),  # A key that is no program's.
+        "name": shown_text.shown(first.name),
+        "taken_by": None if first.behind is None else shown_text.shown(first.behind),  # A key that is no program's.
         "places": [_contender(each) for each in queue[:PLACES_MAX]],
         "count": len(queue),
     }
@@ -64,12 +64,14 @@ def _contender(each: Contender) -> dict[str, Any]:
     value = beginning(each.value)
     shown: dict[str, Any] = {
         "holds": each.holds,
-        "host": None if each.host is None else printable(each.host.encode()[:TEXT_BYTES]),
+        "host": None if each.host is None else shown_text.shown(each.host[:TEXT_BYTES]),
         "pid": each.pid,
         "token": each.token,
         "lease": f"{each.lease:x}",
-        "value": value["text"] + ("…" if value["is_cut"] else ""),
+        "value": value["text"],
     }
+    if value["is_cut"]:
+        shown["is_cut"] = True
     if each.kind:
         shown |= {"kind": each.role, "since_ms": each.since_ms}
     return shown
