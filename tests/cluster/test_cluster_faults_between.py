@@ -72,3 +72,24 @@ def test_isolating_a_node_keeps_earlier_cuts(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(faults, "rows_of", lambda settings: {})
     monkeypatch.setattr(faults, "partition", lambda settings, rows, groups, one_way: " | ".join(groups))
     assert faults.carry_out(Mock(), "isolate", "leader") == "n2 | n1 | n3"
+
+
+@pytest.mark.parametrize(
+    ("verb", "hung", "said"),
+    [
+        ("isolate", ["n2"], "n3 is isolated; n2 did not answer"),
+        ("isolate", ["n3"], "n3 is isolated; n3 did not answer"),
+        ("reconnect", ["n2"], "n3 is reconnected; n2 did not answer"),
+        ("isolate", ["n2", "n3"], None),
+        ("reconnect", ["n3"], None),
+    ],
+)
+def test_silent_node_does_not_hide_what_was_done(
+    monkeypatch: pytest.MonkeyPatch, verb: str, hung: list[str], said: str | None
+) -> None:
+    monkeypatch.setattr(faults, "_move", Mock(side_effect=faults.UnansweredError(hung)))
+    if said is None:
+        with pytest.raises(faults.UnansweredError):
+            faults.carry_out(Mock(), verb, "n3")
+    else:
+        assert faults.carry_out(Mock(), verb, "n3").startswith(said)

@@ -12,13 +12,16 @@ _BOXES = """[...document.querySelectorAll('#logs .box')].map((box) => [box.datas
     Number(box.textContent), box.classList.contains('committed')])"""
 
 
-def click(tab: Tab, selector: str) -> None:
-    """Press the mouse on the middle of an element, where the window shows it without scrolling."""
+def click(tab: Tab, selector: str, times: int = 1) -> None:
+    """Press the mouse on the middle of an element, where the window shows it without scrolling.
+
+    With `times` 2, this is the second click of a double click.
+    """
     found = f"document.querySelector({json.dumps(selector)})?.getBoundingClientRect().toJSON()"
     area = eventually(f"{selector} is there", lambda: (each := tab.run(found)) and each["width"] and each)
-    place = {"x": area["x"] + area["width"] / 2, "y": area["y"] + area["height"] / 2, "button": "left", "clickCount": 1}
+    place = {"x": area["x"] + area["width"] / 2, "y": area["y"] + area["height"] / 2, "button": "left"}
     for kind in ("mousePressed", "mouseReleased"):
-        tab.ask("Input.dispatchMouseEvent", type=kind, **place)
+        tab.ask("Input.dispatchMouseEvent", type=kind, clickCount=times, **place)
 
 
 def do(tab: Tab, node: str, verb: str) -> None:

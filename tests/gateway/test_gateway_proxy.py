@@ -11,12 +11,14 @@ import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import NAME, PROGRAM, Browser, browsing
+from tests.gateway.certificates import authority, signed
 from tests.gateway.drillpage import do
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.proxy import needs_nginx, proxying
 from tests.gateway.stream import Stream
-from tests.support.awaiting import PATIENCE_S
+from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.ports import free_port
+from zraft.gateway.users import hash_password
 
 pytestmark = pytest.mark.processes
 needs_browser = pytest.mark.skipif(PROGRAM is None, reason="there is no Chromium: apt-get install chromium")
@@ -81,6 +83,33 @@ def test_page_acts_and_updates_through_the_advertised_proxy(browser: Browser, tm
                 tab.until("#level", "OK")
         finally:
             assert gateway.end() == 0
+
+
+@needs_nginx
+@needs_browser
+def test_user_sees_a_failover_through_nginx_with_tls(browser: Browser, tmp_path: Path) -> None:
+    port = free_port()
+    url = f"https://{NAME}:{port}"
+    tls = signed(authority(tmp_path), "proxy")
+    (tmp_path / "users").write_text(f"ada administer {hash_password('secret')}\n")
+    with temporary_cluster("zp") as harmed:
+        harmed.control_line("up", "--nodes", "3", "--detach")
+        harmed.remember()
+        gateway = Gateway(harmed, "--advertise", url, "--users", str(tmp_path / "users"))
+        harmed.pids.add(gateway.process.pid)
+        with proxying(tmp_path, port, gateway.url, "proxy_set_header Host $http_host;", tls=tls):
+            assert gateway.get("/").code == 401
+            tab = browser.open("about:blank")
+            tab.ask("Security.setIgnoreCertificateErrors", ignore=True)  # The browser lacks the test's authority.
+            tab.ask("Page.navigate", url=f"https://ada:secret@{NAME}:{port}/")
+            before = harmed.await_leader(3)
+            tab.until("#text", f"Leader: {before.node}")
+            do(tab, before.node, "stop")
+            after = harmed.led(before)
+            tab.until("#text", f"Leader: {after.node}")
+            tab.until("#elections", f"{after.node} won")
+            eventually("the logs are shown", lambda: tab.text("#logs"))
+        assert gateway.end() == 0
 
 
 @needs_browser

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from tests.wire.whole_events import whole
-from zraft.admin.observe.verdict import groups_of
 from zraft.monitor.timeline import CLUSTER, happenings, is_relevant
 from zraft.wire.event_reading import body_of
 from zraft.wire.events import Event
+from zraft.wire.voter_count import groups_of
 
 
 def event(at: int, node: str, kind: str, **data: Any) -> Event:

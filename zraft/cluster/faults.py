@@ -13,7 +13,6 @@ from typing import Any
 
 from zraft import config as configuration
 from zraft.admin.observe.roles import resolve_role, resolve_roles
-from zraft.admin.observe.verdict import groups_of
 from zraft.client.transport.status import ask_all, ask_nodes
 from zraft.cluster.launch import patience_s
 from zraft.cluster.stop_request import stop_grace_s
@@ -22,6 +21,7 @@ from zraft.errors import InvalidRequest, Unavailable
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import ControlClient
 from zraft.wire.requests import LinkFaults, Outcome, Reply
+from zraft.wire.voter_count import groups_of
 
 Links = Mapping[NodeId, tuple[frozenset[NodeId], frozenset[NodeId]]]
 """For each node: the nodes to which it drops all messages, and those from which it does."""
@@ -30,6 +30,15 @@ Rows = Mapping[NodeId, Mapping[str, Any]]
 ANSWER_S = 2.0
 _STATUS_S = 5.0
 _UNDO = "undo with: zraft cluster heal"
+
+
+class UnansweredError(Unavailable):
+    """Some running nodes did not answer; the others have changed their links."""
+
+    def __init__(self, nodes: Sequence[NodeId]) -> None:
+        self.nodes = nodes
+        self.doubt = f"{', '.join(nodes)} did not answer and may have other links than the rest"
+        super().__init__(f"{self.doubt}; see zraft cluster status, and try again when all nodes answer")
 
 
 def targets(settings: Config, *, is_supervised: bool) -> list[NodeId]:
@@ -64,6 +73,17 @@ def carry_out(settings: Config, verb: str, node: str) -> str:
         with ControlClient.of(settings) as control:
             return control.ask(verb, node, timeout_s=patience_s(settings) + grace_s).message
     node = resolve_role(settings, node)
+    try:
+        return _move(settings, verb, node)
+    except UnansweredError as error:
+        # One end is enough to cut a link, but both must restore it.
+        if node in error.nodes and (verb == "reconnect" or len(error.nodes) > 1):
+            raise
+        return f"{node} is {'isolated' if verb == 'isolate' else 'reconnected'}; {error.doubt}"
+
+
+def _move(settings: Config, verb: str, node: NodeId) -> str:
+    """Isolate or reconnect a node, and keep the other sides; return the line about it."""
     _, answers = ask_all(settings)
     sides = groups_of({name: frozenset(each.cut_off_from if each else ()) for name, each in answers.items()})
     # The present groups without this node, the largest first.
@@ -162,8 +182,8 @@ def cut_links(config: Config, links: Links, not_running: Container[NodeId] = ())
     ------
     InvalidRequest
         Fault injection is not enabled.
-    Unavailable
-        A running node did not answer; the others have cut their links.
+    UnansweredError
+        A running node did not answer.
     """
 
     def send(node: NodeId) -> Reply | None:
@@ -180,8 +200,5 @@ def cut_links(config: Config, links: Links, not_running: Container[NodeId] = ())
     silent = [node for node, reply in replies.items() if reply is None]
     hung = [node for node in silent if node not in not_running]
     if hung:
-        raise Unavailable(
-            f"{', '.join(hung)} did not answer and may have other links than the rest; see zraft cluster status,"
-            " and try again when all nodes answer"
-        )
+        raise UnansweredError(hung)
     return silent

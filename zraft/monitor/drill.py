@@ -24,6 +24,11 @@ class Offer(NamedTuple):
     """Its key on the monitor's keyboard; a fault and its end share one."""
 
 
+def is_target(node: NodeRow, targets: Sequence[NodeId]) -> bool:
+    """Return whether faults apply to a node. `targets` lacks the nodes that were added after the view began."""
+    return bool(targets) and (node.name in targets or node.is_local)
+
+
 def offers(node: NodeRow, groups: Sequence[Sequence[NodeId]], count: int) -> list[Offer]:
     """Return what can be done to one of `count` nodes now. `groups` are the sides of a network partition."""
     if node.state in ("stopped", "FAILED", "DOWN"):

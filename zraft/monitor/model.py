@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.admin.observe.findings import Level, Verdict
-from zraft.admin.observe.verdict import ProcessState, groups_of, judge
+from zraft.admin.observe.verdict import ProcessState, judge
 from zraft.client.observe.elections import ElectionRecord, merged_elections
 from zraft.client.observe.leader_periods import JudgedPeriod, judged_periods
 from zraft.client.transport.status import newest
@@ -40,12 +40,14 @@ from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.script_exit import Result, ScriptExit
 from zraft.wire.script_lease import ScriptRun
-from zraft.wire.voter_count import voter_count
+from zraft.wire.voter_count import groups_of, voter_count
 
 EVENTS_MAX = 3_000
 """How many events are kept for what happened, and how many votes."""
 ASKING_MS = 1_000
 """How long it may take until a node answers. Before that, its silence says nothing."""
+CUTTING_MS = 1_000
+"""How long it may take until all nodes have reported one change of their links."""
 NEWS_S = 60.0
 """For how long after an election the cluster's status names the previous leader."""
 _PROCESS_STATES = {"started": "running", "resumed": "running", "ended": "backoff"}
@@ -132,6 +134,10 @@ class MonitorModel:
         """When the supervisor recorded each of `_processes`, in milliseconds since 1970."""
         self._gone: dict[NodeId, NodeId] = {}
         """Disconnected nodes, until their next event; each with the node that now has its address, if any."""
+        self._cuts_before: dict[NodeId, list[NodeId]] = {}
+        """The nodes from which each node was cut off before the newest change of the links."""
+        self._cutting_until = 0.0
+        """Until when the reports of that change are awaited."""
         # The history, and what is derived from it.
         self._events = _EventBuffer()
         self._votes = _EventBuffer()
@@ -239,7 +245,12 @@ class MonitorModel:
     def scene(self, now_ms: float, wall_ms: int) -> Scene:
         """Return what to show at `now_ms`."""
         rows = {row.node: row for row in self._view.rows(now_ms)}
-        statuses = {name: self._status(name, rows[name], now_ms) for name in self._nodes}
+        statuses = self._present_statuses(now_ms)
+        if self._is_cutting(statuses, now_ms):
+            statuses = {
+                name: status and msgspec.structs.replace(status, cut_off_from=self._cuts_before.get(name, []))
+                for name, status in statuses.items()
+            }
         if self._happened is None:
             self._happened = happenings(self._events.all())
             periods = [each.period for each in self.leader_periods()]
@@ -302,6 +313,7 @@ class MonitorModel:
             status=self._statuses.get(name),
             has_stopped=row.state == "stopped",
             reached=self._gone.get(name, ""),
+            is_local=name in self._processes_at,
         )
 
     def _follow_recorded_process(self, node: NodeId, what: str, reason: str) -> None:
@@ -323,6 +335,9 @@ class MonitorModel:
                 age_s = (now_ms - self._status_arrived_at.get(node, now_ms)) / 1_000
                 known = _with_role(known or _unknown(node), body, age_s)
             case FaultEvent() if known is not None:
+                if not self._is_cutting(self._present_statuses(now_ms), now_ms):
+                    self._cuts_before = {name: each.cut_off_from for name, each in self._statuses.items()}
+                    self._cutting_until = now_ms + CUTTING_MS
                 known = msgspec.structs.replace(known, cut_off_from=sorted({*body.lost_to, *body.deaf_to}))
             case _:
                 return
@@ -330,6 +345,15 @@ class MonitorModel:
         self._status_arrived_at[node] = now_ms
         if known.role == Role.LEADER:
             self._last_indexes.append((now_ms, known.last_index))
+
+    def _is_cutting(self, statuses: Mapping[NodeId, Status | None], now_ms: float) -> bool:
+        """Return whether only some nodes have reported a change of the links. Such reports would blame wrong nodes."""
+        cuts = {name: status.cut_off_from for name, status in statuses.items() if status is not None}
+        is_one_sided = any(other in cuts and name not in cuts[other] for name in cuts for other in cuts[name])
+        return is_one_sided and now_ms < self._cutting_until
+
+    def _present_statuses(self, now_ms: float) -> dict[NodeId, Status | None]:
+        return {row.node: self._status(row.node, row, now_ms) for row in self._view.rows(now_ms)}
 
     def _status(self, name: NodeId, row: Row, now_ms: float) -> Status | None:
         """Return the status of a node as of now; None if it is down."""

@@ -83,6 +83,8 @@ class NodeRow(NamedTuple):
     """Whether it answers. If not, `status` describes the past."""
     fitness: str = ""
     """``drained`` or ``unfit``; empty otherwise."""
+    is_local: bool = False
+    """Whether the supervisor on this host has told of its process."""
 
 
 class Cluster(NamedTuple):
@@ -109,6 +111,8 @@ class Seen(NamedTuple):
     """Whether it has said that it stops."""
     reached: NodeId = ""
     """The node that answers at its address; empty if none does."""
+    is_local: bool = False
+    """Whether the supervisor on this host has told of its process."""
 
 
 class _Summary(NamedTuple):
@@ -144,7 +148,8 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
     else:
         fitness = "unfit" if why_unfit else ""
     last_status = status or seen.status
-    return NodeRow(name, mark, state, behind, seen.age_s, last_status, about, host, status is not None, fitness)
+    is_up = status is not None
+    return NodeRow(name, mark, state, behind, seen.age_s, last_status, about, host, is_up, fitness, seen.is_local)
 
 
 def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tuple[str, str]:
@@ -205,11 +210,10 @@ def _up(status: Status, cluster: Cluster) -> _Summary:
     """Return the summary of a node that answers. The first case that applies wins."""
     # The nodes that this one reaches in a partition, including itself; empty if there is no partition.
     group = next((group for group in cluster.groups if status.node in group), ())
-    leaders = [node for node, each in cluster.statuses.items() if each is not None and each.role == Role.LEADER]
     voters = cluster.voter_count.voters
     if cluster.members and status.node not in cluster.members and status.last_index > 0:
         return _Summary(" ", "removed", "no longer a member; it can be stopped")
-    if group and (not voters.has_majority(group) or (leaders and leaders[0] not in group)):
+    if group and not voters.has_majority(group):
         others = " ".join(node for node in group if node != status.node)
         reached = f"only {others}" if others else "no other node"
         return _Summary("!", "ISOLATED", f"not serving; reaches {reached}")

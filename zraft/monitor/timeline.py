@@ -13,7 +13,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from zraft.admin.job.power_offs import PowerOff, PowerOffResult
-from zraft.admin.observe.verdict import brief, groups_of
+from zraft.admin.observe.verdict import brief
 from zraft.client.observe.leader_periods import JudgedPeriod, LeaderPeriod, judged_periods
 from zraft.config.job.definition import SHELL
 from zraft.job.state.finishing import cause_text, end_remark
@@ -40,6 +40,7 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.events import Event
 from zraft.wire.script_exit import Result, ScriptExit, result_of
+from zraft.wire.voter_count import groups_of
 
 CLUSTER = "--"
 """Stands for all nodes in the place of a name."""

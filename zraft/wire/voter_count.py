@@ -21,6 +21,7 @@ CUT_OFF_S = 1.0
 ARRIVING_S = 2.0
 """The grace period for a node to reach the leader, after the node has started or its link is back."""
 CUT_OFF = "is partitioned from the leader"
+IN_MINORITY = "is partitioned from the majority"
 ARRIVING = "has not reached the leader yet"
 BLANK = "has no data"
 STAYS_OUT = "stays out"
@@ -56,6 +57,12 @@ class VoterCount(NamedTuple):
         """How many more voters may fail; less than 0 if no majority is up."""
         return self.voters.spare(self.up)
 
+    @property
+    def can_commit(self) -> bool:
+        """Whether a majority is up, and no partition separates it from the node that reports to be leader."""
+        leader = leading(self.known)
+        return self.spare >= 0 and (leader is None or self.stalled.get(leader.node) != IN_MINORITY)
+
 
 def voter_count(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> VoterCount:
     """Return which voters are up.
@@ -68,13 +75,36 @@ def voter_count(statuses: Mapping[NodeId, Status | None], members: Iterable[Node
     outside = _outside(present, main_side(known.values()))
     present = {name: status for name, status in present.items() if name not in outside}
     leader = leading(known)
-    if leader is None:
-        return VoterCount(voters, known, outside | _blank(present, voters))
+    minority = _minority(present, voters)
+    # A leader in the minority is about to be replaced, so it says nothing about the other members.
+    if leader is None or leader.node in minority:
+        return VoterCount(voters, known, outside | minority | _blank(present, voters))
     if any(each.term > leader.term and each.leader for each in present.values()):
-        return VoterCount(voters, known, outside)  # The leader is deposed, and does not know it yet.
+        return VoterCount(voters, known, outside | minority)  # The leader is deposed, and does not know it yet.
     stalled = {name: why for name, status in present.items() if (why := _stall_reason(status, leader))}
     helping = [present[name] for name in voters.names if name in present and name not in stalled]
     return VoterCount(voters, known, outside | stalled | _partitioned(helping))
+
+
+def groups_of(lost: Mapping[NodeId, frozenset[NodeId]]) -> list[list[NodeId]]:
+    """Return the sides of a network partition; `lost` maps each node to the nodes that it cannot reach."""
+    left = sorted({*lost, *(node for nodes in lost.values() for node in nodes)})
+    groups = []
+    while left:
+        group = [left.pop(0)]
+        for node in group:  # Grows while it is read.
+            near = [each for each in left if each not in lost.get(node, ()) and node not in lost.get(each, ())]
+            group += near
+            left = [each for each in left if each not in near]
+        groups.append(sorted(group))
+    return groups
+
+
+def _minority(present: Mapping[NodeId, Status], voters: Voters) -> dict[NodeId, str]:
+    """Return the members that fault injection has cut off from a side with a majority, with the reason."""
+    groups = groups_of({name: frozenset(present.keys() & each.cut_off_from) for name, each in present.items()})
+    majority = next(filter(voters.has_majority, groups), present)
+    return {name: IN_MINORITY for name in present if name not in majority}
 
 
 def _outside(present: Mapping[NodeId, Status], side: list[Status]) -> dict[NodeId, str]:

@@ -35,7 +35,7 @@ from zraft.wire import split_brain
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
 from zraft.wire.script_lease import RunState
 from zraft.wire.sides import leading, rival_sides, side_of
-from zraft.wire.voter_count import ARRIVING, BLANK, CUT_OFF, VoterCount, voter_count
+from zraft.wire.voter_count import ARRIVING, BLANK, CUT_OFF, IN_MINORITY, VoterCount, groups_of, voter_count
 from zraft.wire.voters import Voters
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
@@ -80,7 +80,7 @@ def judge(
     processes = processes if processes and is_supervised else {}
     job = job_among(nodes)
     leader = elected(nodes.known, len(nodes.voters.names))
-    if leader is None or nodes.spare < 0:
+    if leader is None or not nodes.can_commit:
         findings = [_unseen_nodes(nodes, processes) or _without_leader(nodes, processes, leaderless_s)]
         findings += _job_fault(job)
     else:
@@ -338,7 +338,9 @@ def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float
         text = f"Election pending: {_how_many(nodes)}, {_are_needed(voters)}."
         takes = "longer on slow hosts" if about_slow_nodes(nodes) else "about a second"
         election = f"An election takes {takes}. If this lasts, see why. Run: zraft events"
-        advice = (about_links(nodes) or election, *_about_down(nodes, processes))
+        cut = [name for name in answering if nodes.stalled.get(name) == IN_MINORITY]
+        why = f"{are(cut)} partitioned {BY_INJECTION}" if cut else about_links(nodes) or election
+        advice = (why, *_about_down(nodes, processes))
     return Finding(Kind.NO_LEADER, Level.NO_LEADER, f"{text} Writes {writes}.", advice)
 
 
@@ -435,20 +437,6 @@ def _about_state(state: str, names: list[NodeId], nodes: VoterCount, processes: 
 
 
 # -- words -------------------------------------------------------------------------------------------------------------
-
-
-def groups_of(lost: Mapping[NodeId, frozenset[NodeId]]) -> list[list[NodeId]]:
-    """Return the sides of a network partition; `lost` maps each node to the nodes that it cannot reach."""
-    left = sorted({*lost, *(node for nodes in lost.values() for node in nodes)})
-    groups = []
-    while left:
-        group = [left.pop(0)]
-        for node in group:  # Grows while it is read.
-            near = [each for each in left if each not in lost.get(node, ()) and node not in lost.get(each, ())]
-            group += near
-            left = [each for each in left if each not in near]
-        groups.append(sorted(group))
-    return groups
 
 
 def brief(reason: str) -> str:

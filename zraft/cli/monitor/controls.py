@@ -42,7 +42,7 @@ class Controls:
             return ""
         verb = "keep" if self._stop_writing is None else "stop"
         writing = f"{WRITE_KEY} {verb} writing"
-        if node is None or node.name not in targets:
+        if node is None or not drill.is_target(node, targets):
             return f" {writing}  up/down: select a node to kill, stop, pause or isolate"
         keys = "  ".join(f"{each.key} {each.label}" for each in drill.offers(node, scene.groups, len(scene.nodes)))
         return f" {writing}  {node.name}: {keys}"
@@ -55,7 +55,7 @@ class Controls:
         elif key == WRITE_KEY and targets:
             self._stop_writing = Event()
             Thread(target=self._write, args=(self._stop_writing,), daemon=True).start()
-        elif node is not None and node.name in targets:
+        elif node is not None and drill.is_target(node, targets):
             for offer in (each for each in drill.offers(node, scene.groups, len(scene.nodes)) if each.key == key):
                 self._show(f"{offer.label} {node.name} ...")
                 Thread(target=self._inject_fault, args=(offer.verb, node.name), daemon=True).start()

@@ -1,21 +1,30 @@
 // The faults for the node that is chosen in the ring, and "Keep writing".
 
-import {byId, fill, make, say, shape} from './elements.js';
+import {addressOf, byId, fill, make, say, shape} from './elements.js';
 
 const WRITE_EVERY_MS = 300;
+const EFFECT_MS = 3000; // How long after its answer the effect of an action may reach the page.
 
+const buttons = [...byId('offers').children]; // One for each fault and its end. They stay, with their place and the focus.
 let offered = {}; // What can be done to each node; empty without faults, or without the right.
+let faults = ''; // Changes whenever a fault begins or ends.
 let chosen = null;
+let action = null; // What the line under the buttons tells of. Its `faults` are null until its effect is seen.
 let writer = null; // Stands for the loop that writes; null if none does.
 
-// `places` has the centre of each node in the ring.
-export function drawControls(offers, places, radius) {
+const offersOf = (node) => (Object.hasOwn(offered, node) ? offered[node] : []);
+
+// `places` has the centre of each node in the ring, and `groups` the sides of a partition.
+export function drawControls(offers, groups, places, radius) {
   offered = offers;
-  const names = Object.keys(offers).filter((name) => places.has(name));
+  faults = JSON.stringify([offers, groups]);
+  const names = Object.keys(offers).length ? [...places.keys()] : [];
   byId('controls').hidden = !names.length;
   if (!names.length) setWriting(false);
+  if (!names.includes(chosen)) chosen = null;
   fill(byId('targets'), names.map((name) => ({name, ...places.get(name)})), ({name, x, y}) => drawTarget(name, x, y, radius));
   drawChoice();
+  reviewAnswer();
 }
 
 // The ring is drawn anew for each change. These circles stay, and keep the focus.
@@ -30,30 +39,56 @@ function drawTarget(name, x, y, radius) {
     if (event.key !== 'Enter' && event.key !== ' ') return;
     event.preventDefault();
     choose();
-    byId('offers').querySelector('button')?.focus();
+    byId('offers').querySelector('[data-verb]')?.focus();
   });
   return target;
 }
 
+// A button without an offer is not `disabled`, since it would lose the focus.
 function drawChoice() {
-  const offers = Object.hasOwn(offered, chosen) ? offered[chosen] : [];
-  const hadFocus = byId('offers').contains(document.activeElement) && document.activeElement.dataset.key;
+  const offers = offersOf(chosen);
   for (const target of byId('targets').children) target.ariaPressed = target.dataset.node === chosen;
-  say('choice', offers.length ? chosen : 'Select a node to kill, stop, pause or isolate it.');
-  fill(byId('offers'), offers, ({verb, label, key}) => {
-    const button = make('button', {type: 'button', 'data-verb': verb, 'data-key': key}, label);
-    button.addEventListener('click', async () => {
-      say('answer', `${label} ${chosen} …`);
-      say('answer', (await post(verb, {node: chosen})).text);
-    });
-    return button;
-  });
-  if (hadFocus) byId('offers').querySelector(`[data-key="${hadFocus}"]`)?.focus(); // "resume" has replaced "pause".
+  const remark = offers.length ? '' : ' does not run under the supervisor on this host.';
+  say('choice', chosen === null ? 'Select a node to kill, stop, pause or isolate it.' : `${chosen}${remark}`);
+  byId('offers').hidden = !offers.length;
+  for (const button of buttons) {
+    const offer = offers.find(({key}) => key === button.dataset.key);
+    say(button.id, offer?.label ?? button.dataset.fault);
+    button.ariaDisabled = String(!offer);
+    if (offer) button.dataset.verb = offer.verb;
+    else delete button.dataset.verb;
+  }
+}
+
+async function act(verb, label, node) {
+  const isRepeated = action?.verb === verb && action.node === node && action.faults === null;
+  if (isRepeated) return;
+  const own = {verb, node, isAnswered: false, faults: null};
+  action = own;
+  say('answer', `${label} ${node} …`);
+  const {isDone, text} = await post(verb, {node});
+  if (action !== own) return;
+  say('answer', text);
+  Object.assign(own, {isAnswered: true, faults: isDone ? null : faults});
+  reviewAnswer();
+  setTimeout(() => action === own && own.faults === null && clearAnswer(), EFFECT_MS); // It was undone at once.
+}
+
+// An answer holds from when its effect is seen until the next fault begins or ends, whatever has caused that.
+function reviewAnswer() {
+  if (!action?.isAnswered) return;
+  if (!offersOf(action.node).some(({verb}) => verb === action.verb)) action.faults ??= faults;
+  if ((action.faults ?? faults) !== faults) clearAnswer();
+}
+
+export function clearAnswer() {
+  action = null;
+  say('answer', '');
 }
 
 async function post(verb, body) {
   try {
-    const answer = await fetch(`faults/${verb}`, {
+    const answer = await fetch(addressOf(`faults/${verb}`), {
       method: 'POST', headers: {'Content-Type': 'application/json'}, body: JSON.stringify(body),
     });
     const text = await answer.text();
@@ -80,9 +115,18 @@ async function setWriting(isWanted) {
   say('written', '');
   while (own && writer === own) {
     const {isDone, text, reason} = await post('write', {});
-    if (writer === own) say('written', isDone ? `${text} was acknowledged` : `Not acknowledged: ${reason.split(/[;(]/)[0]}`);
+    if (writer === own) say('written', isDone ? `${text} was acknowledged` : `Not acknowledged: ${reason}.`);
     await new Promise((resolve) => setTimeout(resolve, WRITE_EVERY_MS));
   }
 }
 
+for (const button of buttons) {
+  // The second click of a double click, or a key that is held, would undo the fault.
+  button.addEventListener('click', ({detail}) => {
+    if (button.dataset.verb && detail < 2) act(button.dataset.verb, button.textContent, chosen);
+  });
+  button.addEventListener('keydown', (event) => {
+    if (event.repeat && event.key === 'Enter') event.preventDefault();
+  });
+}
 byId('write').addEventListener('change', (event) => setWriting(event.target.checked));

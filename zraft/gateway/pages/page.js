@@ -2,7 +2,7 @@
 
 // Draws the cluster from the events of ./live. All text comes in as text: textContent, never markup.
 
-import {drawControls} from './controls.js';
+import {clearAnswer, drawControls} from './controls.js';
 import {drawSize, openData, tellData} from './data.js';
 import {byId, fill, make, say, shape, short, still} from './elements.js';
 import {isBusy, logs} from './logs.js';
@@ -95,7 +95,7 @@ function drawRing() {
   const links = scene.nodes.flatMap((one, at) => scene.nodes.slice(at + 1).map((other) => drawLink(one, other)));
   byId('links').replaceChildren(...links.filter(Boolean));
   byId('circles').replaceChildren(...scene.nodes.map(drawNode));
-  drawControls(scene.administers ? scene.offers : {}, places, RADIUS.node);
+  drawControls(scene.administers ? scene.offers : {}, scene.groups, places, RADIUS.node);
 }
 
 function drawLink(one, other) {
@@ -275,6 +275,7 @@ function take({at_ms: atMs, ...parts}) {
   clockAhead = atMs - Date.now();
   const wasLost = isLost;
   isLost = false;
+  if (wasLost) clearAnswer();
   document.body.classList.remove('lost');
   Object.assign(scene, parts);
   if (byId('cluster').textContent !== scene.cluster) byId('cluster').textContent = scene.cluster;
@@ -294,6 +295,7 @@ function drawDue() {
 function lose() {
   if (isLost) return;
   isLost = true;
+  clearAnswer();
   document.body.classList.add('lost');
   const since = new Date(heardAt + clockAhead).toISOString().slice(11, 19);
   const text = `The gateway has been unreachable since ${since} UTC. The page shows the last known state.`;

@@ -8,6 +8,7 @@ from fastapi.responses import PlainTextResponse
 from pydantic import BaseModel, ConfigDict, Field
 
 from zraft.cluster import faults
+from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.gateway.access import Right, needs
 from zraft.gateway.backend import Backend
 from zraft.monitor import drill
@@ -57,7 +58,10 @@ async def write(request: Request) -> str:
     backend: Backend = request.app.state.backend
     await backend.run(faults.load, backend.config.path)
     key, value = drill.next_write()
-    await backend.store.kv.put(key, value, ttl_s=drill.TTL_S)
+    try:
+        await backend.store.kv.put(key, value, ttl_s=drill.TTL_S)
+    except (Unavailable, OutcomeUnknown) as error:  # Their texts list all nodes, and are too long for the page.
+        raise Unavailable("no leader with a quorum answered in time") from error
     return key
 
 

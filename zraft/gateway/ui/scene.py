@@ -30,7 +30,7 @@ from zraft.job.state.job_state import Cause as JobCause
 from zraft.job.state.job_state import JobState, Phase, job_state
 from zraft.job.state.job_words import explain, handover
 from zraft.job.state.runs import Run
-from zraft.monitor.drill import offers
+from zraft.monitor.drill import is_target, offers
 from zraft.monitor.election_words import election_cause, leader_fate, vote_count
 from zraft.monitor.feed import Arrival
 from zraft.monitor.feed_events import GoneEvent, feed_body
@@ -186,7 +186,7 @@ class Picture:
         return {
             node.name: [each._asdict() for each in offers(node, scene.groups, len(scene.nodes))]
             for node in scene.nodes
-            if node.name in targets
+            if is_target(node, targets)
         }
 
     def logs(self, now_ms: float, wall_ms: int) -> LogGrid:
