@@ -44,3 +44,10 @@ def test_silent_cluster_is_shown_after_a_longer_wait():
     model = MonitorModel(["n1"])
     assert screen(model, 0).startswith(ASKING) and screen(model, DOWN_AFTER_MS - 1).startswith(ASKING)
     assert screen(model, DOWN_AFTER_MS).startswith("NO LEADER")
+
+
+def test_node_that_is_known_to_be_gone_is_not_awaited():
+    model = MonitorModel(["n1"])
+    screen(model, 0)
+    model.add(Event(1, "zraft", "n1", "", 0, 0, 0, None, "gone", {}), 0)
+    assert not model.scene(0, 0).is_asking

@@ -260,3 +260,11 @@ def test_standby_starts_no_job_while_the_cluster_shuts_down(stop_grace_ms):
         node.replica.placement.forget_cluster_stop()
     cluster.run(1_000)
     assert cluster.starts == (1, 1)
+
+
+def test_resume_promises_no_move_while_the_node_of_the_job_is_silent():
+    cluster = Worker(stop_grace_ms=0)
+    cluster.call(cluster.first, HooksPause(0, paused=True))
+    cluster.plan("transfer")
+    statuses = {node.id: cluster.status(node) for node in cluster.running} | {cluster.first.id: None}
+    assert move_at_resume(statuses).endswith(f"once it is known to have stopped on {cluster.first.id}")
