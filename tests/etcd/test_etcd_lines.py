@@ -91,7 +91,7 @@ def test_repeated_call_keeps_the_place_of_the_first(three: Served, prefix: str) 
 
 
 def test_oldest_key_below_the_name_leads_whatever_it_is(three: Served, caller: Caller, prefix: str) -> None:
-    """This is etcd's rule. zraft's own elections refuse such a key."""
+    """As in etcd. zraft's own elections refuse such a key."""
     name = f"{prefix}web"
     caller.call("kv/put", {"key": b64(f"{name}/eu/colour"), "value": b64("red")})
     assert text_of(caller.call("election/leader", {"name": b64(name)})["kv"]["value"]) == "red"
