@@ -149,6 +149,7 @@ class BrokerRequest(_Fields):
     rackId: Rack = ""
     brokerStatus: Echoed = None
     epoch: Echoed = None
+    brokerEpoch: Echoed = None
     internal_uuid: Echoed = None
 
 
@@ -164,6 +165,7 @@ class BrokerChangeRequest(_Fields):
     rackId: Rack = ""
     brokerStatus: Word = ""
     epoch: Echoed = None
+    brokerEpoch: Echoed = None
     internal_uuid: Echoed = None
 
 
