@@ -225,8 +225,8 @@ def test_a_restart_stops_at_a_class_that_makes_another_state_of_the_log(here: Cl
 
 
 @pytest.mark.processes
-def test_a_start_fails_if_the_data_of_one_node_does_not_fit(here: Cluster) -> None:
-    """The other two have no data, and would be ready."""
+def test_a_start_fails_if_the_data_does_not_fit(here: Cluster) -> None:
+    """The third node has no data, and would start."""
     here.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = "1024"
     here.run("cluster", "up", "-d", "--machine", "tally:Tally")
     with Client(here.directory / "cluster.yaml", timeout_s=30) as client:
@@ -248,10 +248,9 @@ def test_a_start_fails_if_the_data_of_one_node_does_not_fit(here: Cluster) -> No
         (whole, [], "tally.py, line"),
     ):
         file.write_text(text)
-        for name in ("n2", "n3"):
-            shutil.rmtree(here.directory / "data" / name, ignore_errors=True)
+        shutil.rmtree(here.directory / "data" / "n3", ignore_errors=True)
         done = here.run("cluster", "up", *words, code=2)
-        assert done.stderr.startswith("zraft: n1: ")
+        assert done.stderr.startswith(("zraft: n1: ", "zraft: n2: "))
         assert said in done.stderr
         assert "cluster ready" not in done.stdout
         assert not listens(config.load(file).supervisor.control)
