@@ -52,7 +52,9 @@ def test_each_test_finds_a_fresh_node_whatever_the_environment_names(tmp_path, m
 
 def test_project_without_the_fixtures_imports_no_client(tmp_path):
     loaded = "sorted(each for each in sys.modules if each.startswith('zraft'))"
-    (tmp_path / "test_it.py").write_text(f"import sys\ndef test(): assert {loaded} == ['zraft', 'zraft.pytest_plugin', 'zraft.releases']")
+    (tmp_path / "test_it.py").write_text(
+        f"import sys\ndef test(): assert {loaded} == ['zraft', 'zraft.pytest_plugin', 'zraft.releases']"
+    )
     run("pytest", cwd=tmp_path)
 
 
