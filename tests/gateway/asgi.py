@@ -37,6 +37,7 @@ async def request(
         "type": "http",
         "method": method,
         "path": path,
+        "raw_path": path.encode(),
         "query_string": b"",
         "headers": [(name.lower().encode(), value.encode()) for name, value in named.items()],
         "state": state,
