@@ -50,9 +50,9 @@ def test_other_account_is_refused_until_it_runs_the_advised_command():
             assert curl(0, port, "/kv/password") == "hunter2 200"
         reason, _, advice = curl(NOBODY, first, "/").splitlines()[0].rpartition(": ")
         assert "zraft cluster restart" in reason and "as root" in reason
-        assert advice.startswith(f"zraft cluster down --dir {cluster.directory} && ")
+        assert advice.startswith(f"zraft cluster down --dir {cluster.directory}; ")
         cluster.environment["ZRAFT_GATEWAY_ACCOUNTS"] = "daemon"  # The flag wins.
-        for command in advice.split(" && "):
+        for command in advice.split("; "):
             cluster.run(*command.split()[1:])
         del cluster.environment["ZRAFT_GATEWAY_ACCOUNTS"]
         assert curl(NOBODY, first + 1, "/kv/password") == "hunter2 200"

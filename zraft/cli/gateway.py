@@ -140,7 +140,7 @@ def _supervisor_command(config_file: Path | None) -> str:
     assert config_file is not None, "a supervisor names its file"
     is_run_directory = config_file.name == FILE and config_file.with_name(LOCK).exists()
     where = shlex.join(["--dir", str(config_file.parent)] if is_run_directory else ["--config", str(config_file)])
-    return f"zraft cluster down {where} && zraft cluster up {where} --detach"
+    return f"zraft cluster down {where}; zraft cluster up {where} --detach"
 
 
 def _own_config(config_file: Path | None) -> Config:
