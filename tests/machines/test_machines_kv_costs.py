@@ -22,13 +22,14 @@ from zraft.machines.kv.commands import (
     Transaction,
     Write,
 )
+from zraft.machines.old_data import transaction_limits
 
 LIMITS = {
     "operations": ([branches], "OPERATIONS_MAX", "as many operations in a branch"),
     "changed": ([cost_estimate], "CHANGES_MAX", "this would change"),
-    "read": ([cost_estimate, transactions], "READ_BYTES_MAX", "reads at most"),
+    "read": ([cost_estimate, transaction_limits], "READ_BYTES_MAX", "reads at most"),
     "looked at": ([cost_estimate], "KEYS_MAX", "looks at"),
-    "of a lease or condition": ([transactions], "CHANGES_MAX", "cannot have more|a condition on"),
+    "of a lease or condition": ([transactions, transaction_limits], "CHANGES_MAX", "cannot have more|a condition on"),
 }
 """By cost: where its limit is, and how it is refused."""
 

@@ -280,7 +280,7 @@ def test_varying_field_of_the_state_is_refused_if_it_is_read_and_never_set(shop,
     @zraft.command
     def other(self) -> None: {other}"""
     refused = Offer(shop("None", state=state)).refused_defaults(None)
-    assert [(each.name.rpartition(".")[2], each.commands) for each in refused] == [("began", {"read"})] * is_clear
+    assert [(each.name, each.commands) for each in refused] == [("the field began", {"read"})] * is_clear
 
 
 def test_varying_default_of_an_argument_is_refused(shop):
