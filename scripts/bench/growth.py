@@ -16,12 +16,10 @@ import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
+
+from bench_clusters import run
 
 from zraft import AsyncClient, Client
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from bench.bench_clusters import run
 
 GROWTH_MAX = 11
 TIMEOUT_S = 120
