@@ -125,9 +125,20 @@ def test_help_prints_the_help_of_a_command(words: str, command: str, capsys: pyt
     assert capsys.readouterr().out.startswith(f"Usage: zraft {command} [OPTIONS]")
 
 
-@pytest.mark.parametrize(("command", "page"), [("hooks", "role-hooks"), ("job", "leader-scripts")])
+def test_help_hooks_prints_the_page_and_not_the_command(capsys: pytest.CaptureFixture[str]) -> None:
+    assert commands.run(["help", "hooks"]) == 0
+    assert capsys.readouterr().out == PAGE_OF["hooks"].read_text()
+
+
+@pytest.mark.parametrize("old", ["leader-scripts", "role-hooks", "script-reference"])
+def test_old_name_of_a_page_finds_the_changelog_first(old: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert commands.run(["help", old]) == 0
+    assert re.fullmatch(r"  zraft help changelog +# Renamed pages", capsys.readouterr().out.splitlines()[1])
+
+
+@pytest.mark.parametrize(("command", "page"), [("hooks history", "hooks"), ("job", "run-a-job")])
 def test_help_of_a_command_names_its_page(command: str, page: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert commands.run(["help", command]) == 0
+    assert commands.run(["help", *command.split()]) == 0
     text = capsys.readouterr().out
     assert text.startswith(f"Usage: zraft {command} ")
     assert text.endswith(f"run: zraft help {page}\n")

@@ -24,7 +24,7 @@ def source(topic):
     return PAGE_OF[topic].read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("topic", ["script-reference", "floating-ip"])
+@pytest.mark.parametrize("topic", ["job-reference", "floating-ip"])
 def test_narrow_page_loses_no_letter(topic):
     text = re.sub(r"\]\([^)]*\)", "]", source(topic))
     written = Counter(filter(str.isalpha, re.sub(r"```.*", "", text)))

@@ -18,7 +18,7 @@ def found(query, **pages):
     ("word", "page"),
     [
         ("honcho", "clusters"),
-        ("nginx", "role-hooks"),
+        ("nginx", "hooks"),
         ("Docker", "containers"),
         ("distdict", "python"),
         ("swagger", "gateway"),

@@ -242,7 +242,7 @@ def test_daemon_of_the_manual_runs_as_its_user_in_a_run_directory(clusters: Clus
 
     if not shutil.which("python3", path="/usr/local/bin:/usr/bin"):
         pytest.skip("the system has no Python for the user nobody")
-    example = (ROOT / "zraft/docs/reference/script-reference.md").read_text().split("```yaml")[1].partition("```")[0]
+    example = (ROOT / "zraft/docs/reference/job-reference.md").read_text().split("```yaml")[1].partition("```")[0]
     port = free_port()
     clusters.place.chmod(0o755)
     (clusters.place / "ran").touch()

@@ -20,7 +20,7 @@ Address = str | tuple[str, int]
 NODES = ("n1", "n2", "n3")
 LOOK_EVERY_S = 0.01
 SLOW_STOP_US = 1_500_000
-BLOCKS = re.findall(r"^```\w+\n(.*?)^```$", PAGE_OF["role-hooks"].read_text(), re.DOTALL | re.MULTILINE)
+BLOCKS = re.findall(r"^```\w+\n(.*?)^```$", PAGE_OF["hooks"].read_text(), re.DOTALL | re.MULTILINE)
 
 
 def save_files(cluster: Cluster) -> None:

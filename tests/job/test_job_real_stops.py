@@ -56,7 +56,7 @@ def test_celery_worker_finishes_its_task_at_a_restart_and_at_a_drain(cluster: Cl
     (place / "queue").mkdir()
     cluster.environment["PATH"] = f"{Path(sys.executable).parent}:{cluster.environment['PATH']}"
     cluster.up(nodes=3)
-    (line,) = re.findall(r"^zraft job set .* celery .*$", PAGE_OF["leader-scripts"].read_text(), re.MULTILINE)
+    (line,) = re.findall(r"^zraft job set .* celery .*$", PAGE_OF["run-a-job"].read_text(), re.MULTILINE)
     shell(cluster, line)
     for name in ("restart", "drain"):
         shell(cluster, f"python -c 'import tasks; tasks.work.delay(\"{name}\")'")

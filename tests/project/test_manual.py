@@ -19,7 +19,7 @@ from zraft.hooks.programs import REASONS, VARIABLES
 
 README = PAGES[0]
 FOLLOWED = (
-    "clusters backup upgrading leader-scripts deploy health-checks role-hooks job-is-down coordination python"
+    "clusters backup upgrading run-a-job deploy health-checks hooks job-is-down coordination python"
     " watching commands catalog speed architecture"
 )
 """These pages begin with a cluster of three, and the key `greeting`."""

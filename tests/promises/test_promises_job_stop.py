@@ -50,7 +50,7 @@ def processes_of_job(bridge):
 def test_migration_of_the_manual_runs_while_nothing_else_does(bridge, flags):
     site = Site(bridge, flags)
     host = site.others[0]
-    (line,) = [x for x in "".join(blocks("leader-scripts", "console")).splitlines() if x.startswith("$ zraft job stop")]
+    (line,) = [x for x in "".join(blocks("run-a-job", "console")).splitlines() if x.startswith("$ zraft job stop")]
     addresses = "; ".join(f"nsenter --target={x.pid} --net ip address show to 10.0.0.100" for x in site.hosts)
     look = f"flock -n ../lock true || echo job; find .. -maxdepth 2 -name up; {addresses}"
     write_script(host.directory / "migrate", f"({look}) > seen")

@@ -73,7 +73,7 @@ def missing_capabilities(pid: int) -> list[str]:
 def _check_rights() -> None:
     """Raise `ConfigError` unless the hooks would have the `CAPABILITIES`."""
     if not status_fields(os.getpid()):
-        raise ConfigError("needs Linux with /proc; write your own hooks: zraft help leader-scripts")
+        raise ConfigError("needs Linux with /proc; write your own hooks: zraft help run-a-job")
     if missing := missing_capabilities(os.getpid()):
         fix = "run this command as root, with sudo" if os.geteuid() else "in a container, add that with --cap-add"
         raise ConfigError(f"needs {' and '.join(missing)} to add and announce the address; {fix}")

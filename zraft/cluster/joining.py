@@ -57,7 +57,7 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
     if welcome.has_script and settings.hooks.leader is None and machine.priority != 0:
         note(
             f"the leader has a job, and {welcome.node} has none; jobs and hooks are not copied:"
-            " see zraft help leader-scripts"
+            " see zraft help run-a-job"
         )
     if welcome.floating_ips is not None:
         of_leader = addresses.setup_of(welcome.floating_ips, has_service=welcome.has_service)

@@ -1,6 +1,6 @@
 """What follows when the leader hook exits by itself. No I/O.
 
-The first row that applies counts. The manual has the same table, in ``script-reference.md``.
+The first row that applies counts. The manual has the same table, in ``job-reference.md``.
 
 =====================================================================  =============================================
 the hook                                                               then

@@ -149,7 +149,7 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
             return Words(f"the job is not running{where}")
         case Cause.LEADER_LACKS_JOB:
             text = f"the job is not running, since the leader {node} has none"
-            return Words(text, (f"It is configured on {others}. Run: zraft help leader-scripts",))
+            return Words(text, (f"It is configured on {others}. Run: zraft help run-a-job",))
         case Cause.LEADER_LACKS_ADDRESS:
             differ = capitalized(addresses.difference(addresses.configured(facts.voters)))
             text = f"the leader {node} lacks the floating IP {fault.address}"
