@@ -39,6 +39,7 @@ cluster:
 #                election.failback_after_ms. A node with priority 0 votes, but never runs the job.
 #                ZRAFT_PRIORITY=N sets the priority of the one node that is started with it.
 #   join: true   The node does not start a new cluster. Without data it waits until `zraft member add` adds it.
+#                A node that is listed alone needs this after its first start, or it refuses to add members.
 #   listen: "0.0.0.0"  Where the node itself listens, if HOST is no address of its host (NAT, a published port), or a
 #                name that means a loopback address there. The ports are those above; "0.0.0.0:9000" means 9000 (peer),
 #                9001 (client) and 9002 (events).
@@ -190,6 +191,7 @@ storage:
 # In a variable, write the map as YAML in one line: ZRAFT_HOOKS_LEADER='{run: /srv/lead, mode: service}'.
 # A path there replaces only `run`.
 # `zraft hooks check` checks all hooks and shows how long a change of leader may take.
+# `zraft job reload` applies an edit of this section to the running nodes of a host.
 hooks:
   # The leader hook is the job, or starts it. It runs on the leader while that holds the script lease, the right to
   # run the job. Only one node holds the lease at a time, so the hook never starts while that of another node may
@@ -209,8 +211,8 @@ hooks:
   #   ignore     Do nothing.
   # Exit code 75 always asks for another run. 126 and 127 always step down.
   leader: {run: ../scripts/leader.sh, inherit_env: true}
-  # Runs when a node starts, and after each run of the leader hook on that node. It must exit with 0 once the
-  # service is down, also if that was not running.
+  # Runs when a node starts, after each run of the leader hook on that node, and on every node at `zraft job stop`.
+  # It must exit with 0 once the service is down, also if that was not running.
   # on_failure:
   #   block      (default) No other node starts the job until the hook has succeeded, and a failover from a lost host
   #              waits for the hook's whole timeout. It is repeated after a pause that doubles from 0.25 s to 32 s, and
@@ -220,7 +222,7 @@ hooks:
   # Default: null
   # Also: ZRAFT_SCRIPT_FOLLOWER_PATH.
   follower: {run: ../scripts/follower.sh, inherit_env: true}
-  # Runs when a node is stopped, instead of the follower hook.
+  # Runs when a node is stopped, instead of the follower hook. That hook's on_failure says whether it blocks.
   stop: null
   # Runs when a node becomes a candidate; it may lose the election.
   candidate: null
@@ -261,7 +263,7 @@ hooks:
   # It must be longer than two heartbeats, or one late heartbeat stops the job. It should be at least
   # election.timeout_lower_ms, or the job stops before another node can start an election.
   # After it has won, the next leader waits for this time plus grace_ms and kill_margin_ms, unless it gets proof earlier
-  # that the job has stopped.
+  # that the job has stopped. A follower or stop hook that blocks adds its timeout: zraft help failover
   yield_after_ms: null
   # Allowed delay of the process that stops the job and the hooks, on a very busy host.
   kill_margin_ms: 500
