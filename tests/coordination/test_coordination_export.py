@@ -185,7 +185,7 @@ def test_export_asks_for_one_ttl_if_the_status_has_no_time(client: Client, monke
     [
         ({"with_leased": False, "ttl_keys": TtlKeys.KEEP}, [b"old", b"plain"]),
         ({"with_leased": False, "ttl_keys": TtlKeys.SKIP}, [b"plain"]),
-        ({"with_leased": True}, [b"closed/1f", b"held", b"old", b"plain"]),
+        ({"with_leased": True, "ttl_keys": TtlKeys.KEEP}, [b"closed/1f", b"held", b"old", b"plain"]),
     ],
 )
 def test_file_without_the_time_left_needs_a_choice(client: Client, tmp_path: Path, options: dict, keys: list) -> None:
@@ -198,7 +198,7 @@ def test_file_without_the_time_left_needs_a_choice(client: Client, tmp_path: Pat
     ]
     (file := tmp_path / "f").write_text(json.dumps(entries))
     with pytest.raises(ConfigError, match="1 key with a TTL.*--ttl-keys keep.*--ttl-keys skip"):
-        transfer.import_file(client, str(file), None, with_leased=False)
+        transfer.import_file(client, str(file), None, with_leased=options["with_leased"])
     assert stored(client) == {}
     transfer.import_file(client, str(file), None, **options)
     assert [(entry.key, entry.deadline_ms) for entry in client.kv.list()] == [(key, 0) for key in keys]

@@ -267,7 +267,7 @@ def import_file(
     and --timeout is for each request.
 
     A key with a TTL gets the time that it had left at the export. If FILE lacks that time, give --ttl-keys. With keep,
-    or with --leased, such a key stays for good.
+    such a key stays for good.
 
     An import is many transactions. If it stops half-way, it says how far it came, and can be repeated.
 

@@ -152,7 +152,8 @@ def import_file(
     contents = _read(path, limits, named)
     leased = set() if with_leased else contents.leased
     ttls_ms = {key: ttl_ms for key, ttl_ms in contents.ttls_ms.items() if key not in leased}
-    if (unknown := [*ttls_ms.values()].count(None)) and ttl_keys is None and not with_leased:
+    unknown = sum(ttl_ms is None and key not in contents.leased for key, ttl_ms in ttls_ms.items())
+    if unknown and ttl_keys is None:
         raise ConfigError(
             f"nothing was imported: the file lacks the time left of {keys_text(unknown)} with a TTL; export it again,"
             " or add --ttl-keys keep to store such keys for good, or --ttl-keys skip to leave them out"
