@@ -213,6 +213,22 @@ def test_fetch_since_later_time_returns_nothing(gateway: Gateway, since: Any) ->
         assert not any(section["records"] for section in found.values() if isinstance(section, dict))
 
 
+@pytest.mark.parametrize(
+    ("path", "body", "field"),
+    [
+        ("/metadata_fetch/", {"since": 3}, "since"),
+        ("/metadata_fetch/", {"revision": -1}, "revision"),
+        ("/metadata_fetch/", {"timestamp": [1]}, "timestamp"),
+        ("/metadata_fetch/", -5, "timestamp"),
+        ("/get_producer/", {"brokerId": [1], "producerId": 1}, "brokerId"),
+    ],
+)
+def test_mistake_in_a_union_is_reported_once_under_its_field(
+    gateway: Gateway, path: str, body: Any, field: str
+) -> None:
+    assert [each["loc"] for each in answered(gateway.post(path, body), 422)["detail"]] == [["body", field]]
+
+
 @pytest.mark.parametrize("since", ["soon", "nan", -5, {"revision": -1}, [1]])
 def test_fetch_since_impossible_time_is_refused(gateway: Gateway, since: Any) -> None:
     assert gateway.post("/metadata_fetch/", since).code in (400, 422)

@@ -12,6 +12,7 @@ from pydantic import (
     Strict,
     ValidationError,
     WithJsonSchema,
+    WrapValidator,
     model_validator,
 )
 from pydantic_core import InitErrorDetails, PydanticCustomError
@@ -31,6 +32,7 @@ from zraft.machines.catalog.commands import (
 from zraft.machines.catalog.records import Broker, Partition, Producer, Record, RegistrationChange, Topic
 from zraft.text import LATEST_MS
 
+TIME_RULE = "must be a time such as 2026-01-31 12:00:00, in UTC, or seconds since 1970"
 _DIGITS = re.compile(r"[0-9]{1,19}")
 _UNKNOWN_SHOWN_MAX = 8
 _NAME_SHOWN_MAX = 64
@@ -53,9 +55,19 @@ def _broker_name(value: Any) -> Any:
     if isinstance(value, str) and not value.strip():
         raise ValueError("is empty; give the number of a broker, or the uuid that its registration returned")
     name = _whole(value)
+    if not isinstance(name, int | str):
+        raise ValueError("must be the number or the uuid of a broker")  # noqa: TRY004 - as in `_whole`
     if isinstance(name, int) and name.bit_length() >= 64:  # noqa: PLR2004 - what msgpack can hold
         raise ValueError("is out of range")
     return name
+
+
+def _time(value: Any, validate: Callable[[Any], Any]) -> Any:
+    """Report one mistake for a time. Pydantic would report one for each type of the union, under that type's name."""
+    try:
+        return validate(value)
+    except ValidationError:
+        raise ValueError(TIME_RULE) from None
 
 
 def _unless_empty(value: Any) -> Any:
@@ -225,7 +237,7 @@ class Offset(_Fields):
 
     model_config = _example(revision=0)
 
-    timestamp: str | Seconds | None = None
+    timestamp: Annotated[str | Seconds | None, WrapValidator(_time)] = None
     """The ``timestamp`` of an earlier answer; or another time, as text in UTC or in seconds since 1970."""
     revision: Annotated[int, Strict(), Field(ge=0, le=(1 << 63) - 1)] | None = None
     """The ``revision`` of an earlier answer; more exact than a time."""
@@ -238,6 +250,14 @@ class Offset(_Fields):
     ProducerIdsRecord: Echoed = None
     RegistrationChangeBrokerRecord: Echoed = None
 
+
+def _offset_or_time(value: Any) -> Any:
+    """Check an object only as an `Offset`, and all else only as its time, so that a mistake is reported once."""
+    return Offset.model_validate(value) if isinstance(value, dict) else Offset(timestamp=value).timestamp
+
+
+Since = Annotated[Offset | Seconds | str | None, BeforeValidator(_offset_or_time)]
+"""The body of a request for changes."""
 
 _SPELLINGS = {
     "broker_id": "brokerId",
