@@ -16,6 +16,7 @@ from tests.client.fake_cluster import SERVE, SWALLOW
 from tests.client.fake_store import FAILS, fake_store
 from tests.support.awaiting import PATIENCE_S
 from zraft import AsyncClient, Client
+from zraft.client.calls import submitted
 from zraft.client.calls.call import disowned
 from zraft.client.transport import connection
 from zraft.errors import InvalidRequest, OutcomeUnknown, TooLarge, Unavailable
@@ -131,13 +132,43 @@ def test_end_waits_no_longer_than_the_timeout(cluster, connect, ending):
 
 
 def test_block_that_raises_neither_waits_nor_replaces_its_error(cluster, connect):
-    with pytest.raises(KeyError), connect(timeout_s=600) as client:
+    with (
+        pytest.raises(KeyError, match="a submitted write has failed: InvalidRequest"),
+        connect(timeout_s=600) as client,
+    ):
         failed_write(client, "missing")
         swallow_writes(cluster)
         future = client.kv.submit_put("a", b"")
         raise KeyError
     client.close()
     assert future.exception(0)
+
+
+def press_ctrl_c(*_):
+    raise KeyboardInterrupt
+
+
+def test_interrupted_close_reports_the_unanswered_writes(cluster, connect, monkeypatch):
+    client = connect(timeout_s=600)
+    swallow_writes(cluster)
+    client.kv.submit_put("a", b"")
+    monkeypatch.setattr(submitted.SubmittedWrites, "wait", press_ctrl_c)
+    with pytest.raises(KeyboardInterrupt, match="1 of its submitted writes unanswered"):
+        client.close()
+
+
+def test_interrupted_exit_reports_the_unanswered_writes_of_each_client(cluster, connect, monkeypatch, capsys):
+    monkeypatch.setattr(submitted, "_in_use", weakref.WeakSet())
+    clients = [connect(timeout_s=600), connect(timeout_s=600)]
+    swallow_writes(cluster)
+    for client in clients:
+        client.kv.submit_put("a", b"")
+    monkeypatch.setattr(submitted.SubmittedWrites, "wait", press_ctrl_c)
+    with pytest.raises(KeyboardInterrupt):
+        submitted._finish_at_exit()
+    assert capsys.readouterr().err.count("1 of its submitted writes unanswered") == 2
+    for client in clients:
+        client._caller.close()
 
 
 @pytest.mark.parametrize(("code", "raised"), [(0, InvalidRequest), (None, InvalidRequest), (1, SystemExit)])
@@ -181,7 +212,7 @@ def test_asynchronous_client_ends_in_the_same_way(cluster):
         with pytest.raises(InvalidRequest, match="catalog"):
             await client.close()
         swallow_writes(cluster)
-        with pytest.raises(KeyError):
+        with pytest.raises(KeyError, match="1 of its submitted writes unanswered"):
             async with AsyncClient(cluster.config, timeout_s=600) as client:
                 await client.catalog.topic.submit_register("t")
                 raise KeyError

@@ -213,7 +213,10 @@ class AsyncClient:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         with leaving():
-            await (close_in_thread(self._part._caller.close) if is_failure(error) else self.close())
+            if is_failure(error):
+                await close_in_thread(functools.partial(self._part._caller.close, failure=error))
+            else:
+                await self.close()
         if error is None:
             self._part._caller.raise_unread_error()
 

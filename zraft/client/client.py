@@ -318,7 +318,7 @@ class Client:
     ) -> None:
         self._caller.has_left_block = True
         if is_failure(error):
-            self._caller.close()
+            self._caller.close(failure=error)
         else:
             self.close()
         if error is None:
@@ -467,7 +467,7 @@ class Client:
 
         Once the client is closed, this raises the first error of a submitted write that you have not read from its
         future, or else `OutcomeUnknown` if such a write is unfinished. The end of a ``with`` block does the same,
-        unless the block raises: then it does not wait.
+        unless the block raises: then it does not wait, and only adds that error to your exception as a note.
         """
         self._caller.close(finishes_writes=True)
 

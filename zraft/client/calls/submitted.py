@@ -103,11 +103,20 @@ class UnreadError:
             self._writes.dropped(self.failure)
 
 
+def failure_line(error: BaseException) -> str:
+    """Return the line for an error of `SubmittedWrites.end` that cannot be raised."""
+    return f"zraft: a submitted write has failed: {type(error).__name__}: {error}"
+
+
 @atexit.register
 def _finish_at_exit() -> None:
-    """Wait for the writes of the clients that were not closed, and print their errors."""
+    """Wait for the writes of the clients that were not closed, and print their errors, also after Ctrl-C."""
     since = monotonic()
-    for writes in [each for each in _in_use if each._process == this_process()]:
-        writes.wait(since)
-        if (error := writes.end()) is not None:
-            print(f"zraft: a submitted write has failed: {type(error).__name__}: {error}", file=sys.stderr)
+    own = [each for each in _in_use if each._process == this_process()]
+    try:
+        for writes in own:
+            writes.wait(since)
+    finally:
+        for writes in own:
+            if (error := writes.end()) is not None:
+                print(failure_line(error), file=sys.stderr)
