@@ -158,3 +158,12 @@ def test_edited_sample_becomes_the_job_under_honcho(clusters):
     sample.write_text(f"#!/bin/sh\necho edited >> '{clusters.place}/runs'\nexec sleep 600\n")
     assert json.loads(clusters.run("job", "reload", "--json").stdout)["changed"]
     eventually("the edited hook runs", lambda: runs(clusters) == ["edited"])
+
+
+def test_reload_names_the_flag_that_beats_the_file(cluster):
+    cluster.up("--wait", *command("old"), nodes=1)
+    cluster.run("cluster", "down")
+    cluster.run("cluster", "up", "--config", str(cluster.file), "--detach", "--wait", *command("flag"))
+    edit(cluster, "job.sh old", "job.sh new")
+    text = said(cluster, "job", "reload")
+    assert "hooks.leader.run" in text and "beats the file" in text and "The job is unchanged." in text

@@ -20,8 +20,10 @@ def reload(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     Exit code 1: a node still has the old job. Exit code 2: nothing was changed, for example since the file is invalid.
     """
     from zraft.admin.job.kills import Kills  # noqa: PLC0415 - the other commands start faster without these
+    from zraft.admin.observe import drift  # noqa: PLC0415
     from zraft.client.transport.status import ask_all  # noqa: PLC0415
     from zraft.cluster.job.reload import Reload, after_starts  # noqa: PLC0415
+    from zraft.cluster.job.unapplied import unapplied_edits  # noqa: PLC0415
     from zraft.cluster.local_records import LocalRecords  # noqa: PLC0415
     from zraft.cluster.run_directory import with_recorded_control  # noqa: PLC0415
     from zraft.config.environment import read_text  # noqa: PLC0415
@@ -46,6 +48,8 @@ def reload(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     changed = nodes.request(text)
     nodes.wait(changed, print_note)
     for note in kills.recorded(LocalRecords(settings), changed):
+        print_note(note)
+    for note in unapplied_edits(settings, drift.running(settings)):  # Only those are left that a flag overrides.
         print_note(note)
     if as_json:
         print(json.dumps({"changed": bool(changed), "nodes": changed}))

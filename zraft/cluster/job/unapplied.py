@@ -1,4 +1,4 @@
-"""The edits on this host that ``zraft job restart`` does not apply, since they need a reload."""
+"""The edits on this host that ``zraft job restart`` or ``zraft job reload`` does not apply."""
 
 import os
 
@@ -13,7 +13,7 @@ from zraft.wire.requests import Status
 
 
 def unapplied_edits(config: Config, answers: drift.Answers) -> list[str]:
-    """Return a note for each such edit, with the nodes that lack it."""
+    """Return a note for each edit that needs more than a restart of the job, with the nodes that lack it."""
     found = drift.file_warnings(config, answers, is_job_restart=True)
     return _notes(found) + edited_samples(config, answers)
 
