@@ -266,3 +266,28 @@ def test_init_takes_a_machine_and_join_finds_it_in_its_directory(here: Cluster) 
     there.run("join", json.loads(begun.stdout)["token"], "--id", "b", "--listen", second, "--no-start")
     joined = config.load(there.directory / "cluster.yaml", env={})
     assert (joined.machines, joined.modules.path) == ({"tally": "tally:Tally"}, (str(there.place),))
+
+
+VARYING = """
+import time, zraft
+
+class Stamps(zraft.Replicated):
+    last: float = 0
+
+    @zraft.command
+    def stamp(self, at: float = time.time()) -> None:
+        self.last = at
+"""
+
+
+def test_class_that_a_leader_would_refuse_creates_no_cluster_but_stops_none(here: Cluster, monkeypatch) -> None:
+    monkeypatch.chdir(here.place)
+    (here.place / "stamps.py").write_text(VARYING)
+    options = UpOptions(directory=here.directory, machines=Choice.of(["stamps:Stamps"]))
+    with pytest.raises(ConfigError, match="stamps has a default that varies.*the command stamp uses it"):
+        prepare(options, here.environment, lambda _: True)
+    assert not here.directory.exists()
+    prepare(UpOptions(directory=here.directory), here.environment, lambda _: True).lock.release()
+    existing = prepare(options, here.environment, lambda _: True)
+    existing.lock.release()
+    assert any("has a default that varies" in note for note in existing.notes)

@@ -18,11 +18,14 @@ from zraft.supervisor.process import with_own_code
 _LOADING_S = 120
 
 
-def check_machines(settings: Config, choice: Choice, environment: Mapping[str, str]) -> list[str]:
+def check_machines(
+    settings: Config, choice: Choice, environment: Mapping[str, str], *, is_new: bool = False
+) -> list[str]:
     """Return the warnings of the configured classes and those of `choice`; raise `ConfigError` if one does not load.
 
     `choice` has the classes of ``--machine``. Another process loads them all, so that no code of the user runs here. It
-    prints warnings if it succeeds, and errors if it fails.
+    prints warnings if it succeeds, and errors if it fails. If the cluster `is_new`, a class that its leader would
+    refuse is an error too.
     """
     settings = as_supervised(choice.added_to(settings))
     if not settings.machines:
@@ -31,7 +34,7 @@ def check_machines(settings: Config, choice: Choice, environment: Mapping[str, s
     try:
         done = subprocess.run(
             [sys.executable, "-m", "zraft.node.load_check"],
-            input=json.dumps(msgspec.to_builtins(settings)).encode(),
+            input=json.dumps([msgspec.to_builtins(settings), is_new]).encode(),
             env=with_own_code(environment),
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,

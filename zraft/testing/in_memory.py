@@ -16,7 +16,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
-from zraft.errors import InvalidRequest, MachineFailed, StoreFull, UnfitMachine, WrongArgument, ZraftError
+from zraft.errors import InvalidRequest, MachineFailed, StoreFull, WrongArgument, ZraftError
 from zraft.machines.machine import Applied
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.answers import is_exception
@@ -25,8 +25,8 @@ from zraft.machines.replicated.interface import Method, interface_of
 from zraft.machines.replicated.models import without_inputs
 from zraft.machines.user import chunks
 from zraft.machines.user.tracebacks import locate_error
-from zraft.machines.user.versions import check_additions
-from zraft.raft.types import FEATURE_LEVEL, Membership, Schema
+from zraft.machines.user.versions import check_for_new_cluster
+from zraft.raft.types import FEATURE_LEVEL, Membership
 
 Machine = TypeVar("Machine", bound=Replicated)
 _NODE = "n1"
@@ -76,9 +76,7 @@ class _Node:
         self._name = name
         self._adapter = Adapter(kind)
         self._adapter.refuses_doubts = True  # State that a restart may change is an error here, not only a warning.
-        check_additions(name, self._adapter, Schema())
-        if refused := self._adapter.offer.refused_defaults(None):
-            raise UnfitMachine(*(f"the machine {name} {each.refusal}" for each in refused))
+        check_for_new_cluster(name, self._adapter)
         for text in self._adapter.offer.warnings:
             warnings.warn(f"the machine {name} {text}", stacklevel=3)
         self._at = Applied(1, 1, 0, 1, _NODE, Membership((_NODE,)), FEATURE_LEVEL, version=kind.version)

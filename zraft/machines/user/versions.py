@@ -302,6 +302,14 @@ def check_additions(name: str, machine: "Adapter", schema: Schema) -> None:
         )
 
 
+def check_for_new_cluster(name: str, machine: StateMachine) -> None:
+    """Raise `UnfitMachine` if a cluster without data would refuse a machine."""
+    if is_adapter(machine):
+        check_additions(name, machine, Schema())
+        if refused := machine.offer.refused_defaults(None):
+            raise UnfitMachine(*(f"the state machine {name} {each.refusal}" for each in refused))
+
+
 def _machine_of(entry: Entry) -> str:
     """Return the machine of an entry; empty if it is no batch of commands, which `Machines` answers by itself."""
     try:
