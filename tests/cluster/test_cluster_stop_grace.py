@@ -174,3 +174,13 @@ def test_stop_of_a_minority_keeps_the_order_and_lets_the_job_move(cluster, worke
         assert stop.wait(COMMAND_S) == 0
     worker.started(run)
     assert "no longer starts the job" not in cluster.run("cluster", "logs").stdout
+
+
+def test_removal_of_the_jobs_node_waits_for_the_job(cluster, worker):
+    run = start(cluster, worker)
+    with cluster.sandbox.running("cluster", "remove", run.node) as removal:
+        await_progress(removal, run, "a leadership transfer")
+        worker.keeps_working(run)
+        worker.finish(run)
+        assert removal.wait(COMMAND_S) == 0
+        assert "only --grace" not in removal.stdout.read()

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.replica.finishing_situations import with_stop_grace
 from tests.replica.virtual_power_off import Hosts
 from zraft.admin.job.removal import successor
 from zraft.hooks.deciding.restart_policy import OnFailure
@@ -35,6 +36,20 @@ def test_learner_or_unfit_voter_is_passed_over():
 
 def test_job_stays_if_its_hook_does_not_block():
     assert chosen(cluster(OnFailure.RETRY), "n1") is None
+
+
+@pytest.mark.parametrize(("stop_grace_ms", "expected"), [(30_000, "n2"), (0, None)])
+def test_running_job_moves_for_its_stop_grace(stop_grace_ms, expected):
+    assert successor(with_stop_grace(stop_grace_ms).statuses(), ("n1", "n2"), ["n1"]) == expected
+
+
+def test_only_a_blocking_hook_sends_the_job_to_an_unfit_voter():
+    hosts, service = cluster(), with_stop_grace()
+    for each in (hosts, service):
+        each["n2"].set_check(failure="exit code 1")
+        each.run(500)
+    assert chosen(hosts, "n1", voters=("n1", "n2")) == "n2"
+    assert successor(service.statuses(), ("n1", "n2"), ["n1"]) is None
 
 
 def test_paused_job_stays():

@@ -175,8 +175,7 @@ def remove(
 ) -> None:
     """Remove members, all in one change.
 
-    The leader can be removed too. The processes of the nodes keep running. A job on a removed member does not get its
-    --stop-grace, so drain that member first.
+    The leader can be removed too. The processes of the nodes keep running.
 
     If the cluster would tolerate fewer failures afterwards, the command asks first. Without a terminal, it prints a
     warning and continues.
@@ -184,8 +183,8 @@ def remove(
     After zraft hooks pause, the job can keep running on an unreachable member. To remove that member, confirm that its
     host is off: type yes, or pass --yes.
 
-    A job that has a follower hook first moves to another member. If that hook fails, your service may still be up, so
-    the removal needs your confirmation too. --yes skips both steps.
+    The job first moves to another member. If its follower hook fails, your service may still be up, so the removal
+    needs your confirmation too. --yes skips both steps, so the job gets only --grace to exit.
 
     Exit code 2: one of the nodes is not a member; none is removed.
     """
@@ -197,8 +196,7 @@ def remove(
         cleanups = MemberCleanups(config, nodes)
         question = ". ".join(filter(None, (cleanups.warn_before(yes=yes), warning)))
         later_warning, await_job_end = confirm(config, members, nodes, question, yes=yes)
-        if not yes:
-            stop_job_first(config, members, nodes)
+        stop_job_first(config, members, nodes, yes=yes)
         show(client.members.remove(*nodes), as_json=as_json)
     await_job_end()
     cleanups.warn_after()
@@ -264,8 +262,8 @@ def replace(
         members = _check_members(client, [old], replaced_by=new)
         # With NEW, the removal of OLD happens later, when NEW has caught up.
         confirm(config, members, [old], yes=yes, is_later=new is not None)
-        if new is not None and not yes:
-            stop_job_first(config, members, [old])
+        if new is not None:
+            stop_job_first(config, members, [old], yes=yes)
         if must_start_new:
             endpoints = resize.start(config, new, patience_s(config)).endpoints
             print(f"zraft: note: once {new} is a voter, stop {old} with: zraft cluster remove {old}", file=sys.stderr)

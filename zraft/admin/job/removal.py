@@ -10,6 +10,7 @@ In a status, `has_script` says whether the node has a leader hook, and `script` 
 
 from collections.abc import Collection
 
+from zraft.admin.job.short_grace import needs_stop_grace
 from zraft.client.observe.ready_wait import Statuses, is_involved
 from zraft.job.state.job_state import job_state
 from zraft.job.state.runs import newest_summary
@@ -70,14 +71,18 @@ def successor(statuses: Statuses, voters: Collection[NodeId], removed: Collectio
     """Return the voter that should lead before these members are removed; None if none needs to.
 
     If the leader is among them, and its job needs a follower hook, a failure of that hook must still block the job.
+    Any other running job moves for the sake of its stop grace, but only to a fit voter.
     """
     known = {name: each for name, each in statuses.items() if each is not None}
     leader = leading(known)
     own = leader.condition if leader is not None and leader.node in removed else None
-    if own is None or not (own.is_holder and own.needs_clean_stop) or job_state(statuses).is_paused:
+    if own is None or not own.is_holder or job_state(statuses).is_paused:
         return None
     others = {name: each.condition for name, each in known.items() if name in voters and name not in removed}
-    return min(others, key=lambda name: bool(why_not_fit(others[name] or Condition())), default=None)
+    fit = [name for name, condition in others.items() if not why_not_fit(condition or Condition())]
+    if own.needs_clean_stop:
+        return next(iter(fit or others), None)
+    return fit[0] if fit and needs_stop_grace(leader) else None
 
 
 def has_ended_script(status: Status | None) -> bool:

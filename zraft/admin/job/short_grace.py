@@ -10,10 +10,15 @@ from zraft.wire.requests import Status
 from zraft.wire.script_lease import RunState
 
 
+def needs_stop_grace(status: Status | None) -> bool:
+    """Return whether a member runs a job that has a stop grace."""
+    run = None if status is None else status.script
+    return run is not None and bool(run.stop_grace_ms) and run.state == RunState.RUNS
+
+
 def removal_note(status: Status | None) -> str:
     """Return a note if the removal of this member would deny its job the stop grace; else an empty string."""
-    run = None if status is None else status.script
-    if status is None or run is None or not run.stop_grace_ms or run.state != RunState.RUNS:
+    if status is None or (run := status.script) is None or not needs_stop_grace(status):
         return ""
     loss = f"removing {status.node} gives its job only --grace, not the stop grace of {run.stop_grace_ms / 1_000:g} s"
     if run.finishing is not None:

@@ -64,9 +64,6 @@ def confirm(
     config, statuses = ask_all(config)
     if members.leader in statuses and statuses[members.leader] is None:
         statuses |= ask_statuses(config, [members.leader], timeout_s=_ANSWER_S)
-    for node in nodes:
-        if note := removal_note(statuses.get(node)):
-            print_note(note)
     # For each node to remove, whether it answers the leader.
     answering = {each.node: each.answers for each in members.members if each.node in nodes}
     lease = unbounded_lease(statuses, answering)  # None unless one of those nodes holds an unbounded lease.
@@ -82,11 +79,17 @@ def confirm(
     return later_warning, partial(_await_end, config, holder)
 
 
-def stop_job_first(config: Config, members: Members, nodes: Collection[NodeId]) -> None:
-    """Move the job away from `nodes` while they are members; ask the user if its follower hook does not succeed."""
+def stop_job_first(config: Config, members: Members, nodes: Collection[NodeId], *, yes: bool) -> None:
+    """Move the job away from `nodes` while they are members; ask the user if its follower hook does not succeed.
+
+    With ``--yes``, or without a successor, only note that the job gets no stop grace.
+    """
     config, before = ask_all(config)
     target = successor(before, [each.node for each in members.members if each.role == "voter"], nodes)
-    if target is None:
+    if yes or target is None:
+        for node in nodes:
+            if note := removal_note(before.get(node)):
+                print_note(note)
         return
     try:
         transfer(config, target, None, print_note)
