@@ -42,8 +42,8 @@ class ForeignProcessWatch:
             self.warning = ""
         elif not self.warning:
             self.warning = (
-                f"this node may not end {describe_process(self._found)}, which a hook script has started: a second"
-                " leader hook can start while it runs; run zraft as root, and give the hook its user"
+                f"this node may not end {describe_process(self._found)}, which a hook has started. It blocks a"
+                " handover, and after a partition the job may run twice; run zraft as root, and give the hook its user"
                 " with the option user"
             )
             self._log(self.warning)
