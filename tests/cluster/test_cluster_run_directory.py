@@ -404,7 +404,7 @@ def test_repeated_flag_changes_nothing_and_does_not_outlive_an_edit(place: Path)
 
 
 def test_leader_mode_needs_a_script_and_is_kept(place: Path):
-    with pytest.raises(ConfigError, match="--leader-mode: there is no leader script"):
+    with pytest.raises(ConfigError, match="--leader-mode: there is no leader hook"):
         prepared(UpOptions(directory=place / "d", edit=JobEdit(mode="service")))
     for scripts in (JobEdit(write_script(place / "one.sh"), mode="service"), JobEdit(mode="any")):
         prepared(UpOptions(directory=place / "d", edit=scripts))

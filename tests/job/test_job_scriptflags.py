@@ -144,7 +144,7 @@ def test_env_file_is_set_for_each_script_and_removed_again(here: Path) -> None:
     assert not [each for each in scripts_of(of_nodes(up())).values() if each.env_file]
 
 
-@pytest.mark.parametrize(("leader", "file", "why"), [(None, ".env", "there is no script"), ("true", ".evn", r"\.evn")])
+@pytest.mark.parametrize(("leader", "file", "why"), [(None, ".env", "there is no job"), ("true", ".evn", r"\.evn")])
 def test_env_file_needs_a_script_and_must_exist(leader: str | None, file: str, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         up(leader, env_file=file)

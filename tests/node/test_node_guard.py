@@ -28,7 +28,7 @@ def test_hung_guard_stops_node_and_script(rig: Callable[..., NodeRig]) -> None:
     os.kill(guard, signal.SIGSTOP)
     assert node.ended() == 1
     (line,) = node.said()
-    found = re.fullmatch(r"zraft: the guard has not answered for (\d+) ms; without it no script may run, .*", line)
+    found = re.fullmatch(r"zraft: the guard has not answered for (\d+) ms; without it no hook may run, .*", line)
     assert found, line
     assert 500 <= int(found[1]) < 2_500, "two renewals, and as long as a guard may be late"
     eventually("neither of them is left", lambda: not alive(script) and not alive(guard), within_s=2)

@@ -258,7 +258,7 @@ def test_killed_guard_stops_node_with_message(rig: Make) -> None:
     os.kill(one.status("n1")["guard_pid"], signal.SIGKILL)
     node = one.nodes["n1"]
     assert node.ended() == 1
-    assert the_one_line(node) == "the guard ended by itself; without it no script may run, so this node has stopped"
+    assert the_one_line(node) == "the guard ended by itself; without it no hook may run, so this node has stopped"
     eventually("the script has gone too", lambda: not alive(script), within_s=2)
 
 

@@ -66,7 +66,7 @@ def test_job_stop_names_the_file_to_repair(awaits):
     wait.take(stop, 0)
     with pytest.raises(ZraftError) as raised:
         wait.take(stop, CLEANUP_PATIENCE_S)
-    assert f"its follower hook failed (zraft job logs). Repair that script in {PATH}," in str(raised.value)
+    assert f"its follower hook failed (zraft job logs). Repair that hook in {PATH}," in str(raised.value)
 
 
 def test_monitor_names_the_file_to_repair():

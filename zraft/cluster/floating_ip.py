@@ -86,7 +86,7 @@ def with_hooks(text: str, settings: Config, addresses: Sequence[FloatingIp], edi
     """
     for event in ("leader", "follower"):
         if variable := settings.origins.get(f"hooks.{event}"):
-            raise ConfigError(f"--floating-ip: {variable} would take the place of the {event} script; unset it")
+            raise ConfigError(f"--floating-ip: {variable} would take the place of the {event} hook; unset it")
     before = Job.of(settings.hooks)
     after = replace(edit, floating_ips=tuple(map(str, addresses))).apply(before)
     is_new = before.floating_ips is None  # A repeated join keeps the user's own limits.

@@ -129,7 +129,7 @@ class Additions(NamedTuple):
             part, _, setting = place.removeprefix("hooks.").partition(".")
             affected_parts = [event for event in job.scripts if part in (event, "*")] if setting else [part]
             if not affected_parts and step.value != NONE:
-                missing = {"*": "script", "check": "check"}.get(part, f"{part} script")
+                missing = {"*": "job", "check": "check"}.get(part, f"{part} hook")
                 fix = f"add {FLAGS.get(part, FLAGS['leader']).name}"
                 if step.field == "start_period_s":
                     fix += ". To give a oneshot more time without a check, set hooks.leader.timeout_ms"

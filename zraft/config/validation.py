@@ -227,7 +227,7 @@ def _hook_warnings(settings: Settings) -> Iterator[tuple[str, str]]:
     if yield_after is not None and yield_after < lower:
         text = (
             f"{_YIELD}: {yield_after} ms is less than {_LOWER}, {lower} ms; a leader would stop its"
-            f" script and step down before another node could start an election: use {lower} or more, or null"
+            f" job and step down before another node could start an election: use {lower} or more, or null"
         )
         yield at[_YIELD], text
     leader = value["hooks.leader"]

@@ -247,7 +247,7 @@ def _from_status(status: Status) -> Iterator[Metric]:
     lease = status.office  # The script lease; None if no node has ever requested it.
     if lease is None:
         return
-    yield GaugeMetricFamily("zraft_scripts_paused", "Whether changes of role start and end no scripts.", lease.paused)
+    yield GaugeMetricFamily("zraft_scripts_paused", "Whether changes of role start and end no hooks.", lease.paused)
     if lease.node is not None:
         text = "Whether the last node with the script lease still leads."
         held = GaugeMetricFamily("zraft_script_lease_held", text, labels=["holder"])
@@ -331,14 +331,14 @@ def _method(kind: str) -> tuple[str, str, str]:
 def _scripts(counters: Counters) -> Iterator[Metric]:
     """Yield how many runs of hooks have started, and how they have ended."""
     started = {(event,): outcomes.get("started", 0) for event, outcomes in counters.scripts.items()}
-    yield _counter("zraft_script_starts", "Scripts started at this node.", ["event"], started)
+    yield _counter("zraft_script_starts", "Hooks started at this node.", ["event"], started)
     ended = {
         (event, outcome): count
         for event, outcomes in counters.scripts.items()
         for outcome, count in outcomes.items()
         if outcome != "started"
     }
-    yield _counter("zraft_script_runs", "Scripts that have ended at this node.", ["event", "outcome"], ended)
+    yield _counter("zraft_script_runs", "Hooks that have ended at this node.", ["event", "outcome"], ended)
 
 
 def _counter(name: str, text: str, labels: list[str], values: Mapping[Key, float]) -> Metric:

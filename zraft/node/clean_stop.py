@@ -162,4 +162,4 @@ class CleanStop:
     def check_guard(self) -> None:
         """Raise `ZraftError` if the node stops because its guard is gone."""
         if self._guard.closed is not None and not self.signals.numbers:
-            raise ZraftError(f"{self._guard.closed}; without it no script may run, so this node has stopped")
+            raise ZraftError(f"{self._guard.closed}; without it no hook may run, so this node has stopped")

@@ -53,7 +53,7 @@ class Rest:
         # Count only once another node runs the job. Before that the faulty node may rightly try again, because the
         # others may be in the backoff of an earlier failure.
         if self._simulation.run_until(lambda: self._other_serves(victim), self._watched_ms):
-            self._watch(victim, "leader", "its leader script always fails")
+            self._watch(victim, "leader", "its leader hook always fails")
 
     def check_slow_disk(self) -> None:
         """Keep the disk of the preferred node slower than the limit at which a leader steps down."""

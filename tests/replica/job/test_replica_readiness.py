@@ -295,7 +295,7 @@ def test_cold_start_keeps_its_leader_and_names_the_follower_script(monkeypatch):
     term = leader.term
     report(leader, "started", seq=1, pid=1)
     service.run(4_000)
-    service.says(Level.DEGRADED, "its follower hook, which must exit; zraft ends that script in 56 s")
+    service.says(Level.DEGRADED, "its follower hook, which must exit; zraft ends that hook in 56 s")
     for node in sorted(service.running, key=lambda each: each is leader):
         report(node, **ended(1, "exit"))
         service.run(400)

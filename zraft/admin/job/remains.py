@@ -80,7 +80,7 @@ def repair_text(own: Condition | None) -> str:
     where = f" in {own.to_repair}" if own is not None and own.to_repair else ""
     is_ignored = own is not None and own.cleanup == Cleanup.FAILED and not own.follower_failure
     retry = "restart the node to run it again" if is_ignored else "wait for the node to retry it"
-    return f"its follower hook failed (zraft job logs). Repair that script{where}, {retry}"
+    return f"its follower hook failed (zraft job logs). Repair that hook{where}, {retry}"
 
 
 def _doubted(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:

@@ -105,7 +105,7 @@ def output_lines(settings: Config, where: str) -> list[str]:
     if not _own_scripts(settings).keys() - {"check"}:
         return []
     if not logs_output(settings):
-        return [f"note: log.level {settings.log.level} drops the output of your scripts; INFO keeps it"]
+        return [f"note: log.level {settings.log.level} drops the output of the job and the hooks; INFO keeps it"]
     return [f"the output of your scripts: zraft job logs --follow {where}".rstrip()]
 
 

@@ -62,5 +62,5 @@ class Following:
             return ""
         return (
             "its check keeps failing soon after the leader_changed hook, so that is no longer repeated;"
-            " let the script wait for its effects, and restart this node if its service has lost the leader"
+            " let the hook wait for its effects, and restart this node if its service has lost the leader"
         )

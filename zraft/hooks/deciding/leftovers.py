@@ -63,7 +63,7 @@ def _warning(event: str, program: Program, processes: str) -> str:
             f"the {event} hook exited, but left {processes}. At a start or a handover, the job waits for that"
             f" until zraft ends it at the hook's timeout. {START_IT_ELSEWHERE}"
         )
-    when = "when this node stops leading" if event == "leader" else "at the script's timeout"
+    when = "when this node stops leading" if event == "leader" else "at the hook's timeout"
     return (
         f"the {event} hook exited, but left {processes}, which zraft"
         f" ends {when}; run a daemon in the foreground, or start it through the service manager"

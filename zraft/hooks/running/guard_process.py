@@ -323,7 +323,7 @@ class GuardProcess:
             try:
                 self._owed.pass_on()
             except OSError as error:
-                self.closed += f", and no other one can be started now to run the follower script ({error.strerror})"
+                self.closed += f", and no other one can be started now to run the follower hook ({error.strerror})"
 
 
 class _OwedCleanup:

@@ -75,8 +75,8 @@ REQUESTS: dict[type, Rule] = {
     requests.MembershipChange: Rule(ADMIN, "change the membership"),
     requests.JoinRequest: Rule(ADMIN, "join", for_tokens=True),  # An admin could make a token anyway.
     requests.DrainRequest: Rule(ADMIN, "drain members"),
-    requests.HooksPause: Rule(ADMIN, "pause or resume scripts"),
-    requests.HooksRestart: Rule(ADMIN, "start or restart the leader script"),
+    requests.HooksPause: Rule(ADMIN, "pause or resume hooks"),
+    requests.HooksRestart: Rule(ADMIN, "start or restart the job"),
     requests.JobStopRequest: Rule(ADMIN, "stop or start the job"),
     requests.AssumeStopped: Rule(ADMIN, "stop or start the job"),
     requests.JobReload: Rule(ADMIN, "reload the job"),

@@ -140,7 +140,7 @@ class ScriptStatus(msgspec.Struct):
         when = "at its timeout" if left_ms == inf else f"in {left_ms / 1_000:.0f} s"
         if self.scheduler.leader_hook.leftovers.has_processes:
             return "the processes that a hook has left to exit"
-        return f"its follower hook, which must exit; zraft ends that script {when}"
+        return f"its follower hook, which must exit; zraft ends that hook {when}"
 
     def warnings(self, now: float, check_output: str) -> list[str]:
         """Return the warnings about this node's hooks, such as a failed cleanup."""

@@ -162,7 +162,7 @@ class Pilot:
         if node == self._lease.unbounded_holder and node != self._spared:
             self._spared = node
             fix = f"if its host is off: zraft job start --assume-stopped {node}"
-            self._log("WARNING", f"keeping {node}, whose leader script has no deadline since a pause; {fix}")
+            self._log("WARNING", f"keeping {node}, whose job has no deadline since a pause; {fix}")
         holder = self._lease.last_holder
         awaited = holder.doubted if holder.failure else holder.awaited  # The last lease, if no time ends the wait.
         may_have_service = awaited is not None and awaited.node == node
