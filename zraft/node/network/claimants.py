@@ -5,8 +5,8 @@ a member that has moved, a clone, or a node from the other side of a ``zraft clu
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
+import msgspec
 import zmq
 from loguru import logger
 
@@ -29,8 +29,7 @@ RESTING_ROUNDS = 30
 """The backoff after that. A node of another cluster has the address, and would warn about constant attempts."""
 
 
-@dataclass
-class _Link:
+class _Link(msgspec.Struct):
     watch: ConnectionWatch | None = None
     """The monitored connection; None until the next message, and during a backoff."""
     boot_id: int | None = None
