@@ -5,7 +5,7 @@
     supervisord  the time without a running job, beside supervisord
     keepalived   the floating IP, beside keepalived
     tuning       the settings that `zraft help failover` shows
-    jobs         a job, one with --stop-grace, and a pair of hooks: after a crash, a freeze and a power cut
+    jobs         a job and a pair of hooks, with the defaults and tuned: after a crash, a freeze and a power cut
     power-off    a pair of hooks with and without a power-off hook: after a power cut, and with a frozen host
 
 The last four need root, for network namespaces. failover_PART.py has the method of a part.

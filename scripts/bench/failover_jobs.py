@@ -1,11 +1,11 @@
-"""Measures the failover of a job, of a job with a stop grace, and of a pair of hooks, each on three hosts of a bridge.
+"""Measures the failover of a job and of a pair of hooks, with the defaults and tuned, each on three hosts of a bridge.
 
 * A crash is SIGKILL of the leader's node, and a freeze is SIGSTOP. Its guard keeps working in both.
 * A power cut takes the link of the leader's host down, and then kills all processes there.
 * The gap of the job lasts from the fault to the next start. The job exits at once on SIGTERM, and the hooks do no work.
 * The gap in writes is the longest time between two answers to a client on a standby's host, which puts without a pause.
 
-The runs do not overlap. Each takes about three minutes, half of which is the power cut of the hooks.
+The runs do not overlap. Each takes about four minutes, of which the power cut of the default hooks takes 89 s.
 """
 
 import os
@@ -25,7 +25,7 @@ from tests.support.executables import write_script
 from tests.support.sandbox import sandbox
 
 DEFAULT = "job, defaults"
-TUNED = "job, --grace 1 --stop-grace 300"
+TUNED = "job, --grace 1"
 POWER_CUT = "power cut"
 WRITER = """
 import select, sys, time, zraft
@@ -57,7 +57,7 @@ class Gaps(NamedTuple):
 def table(count: int) -> Iterator[str]:
     """Yield a line for each setup and fault, from `count` runs."""
     yield f"failover on three hosts, median of {count}, in seconds"
-    yield f"  {'':44}{'writes':>8}{'job':>8}{'least':>8}{'most':>8}"
+    yield f"  {'':50}{'writes':>8}{'job':>8}{'least':>8}{'most':>8}"
     faults: dict[str, Fault] = {"crash": _crashed, "freeze": _frozen, POWER_CUT: _without_power}
     medians = {}
     for setup, flags in _setups():
@@ -66,7 +66,7 @@ def table(count: int) -> Iterator[str]:
                 writes, job = zip(*(_measure(hosts, fault) for _ in range(count)), strict=True)
                 medians[setup, name] = statistics.median(job)
                 figures = (statistics.median(writes), statistics.median(job), min(job), max(job))
-                yield f"  {setup:33}{name:11}" + "".join(f"{each:8.2f}" for each in figures)
+                yield f"  {setup:39}{name:11}" + "".join(f"{each:8.2f}" for each in figures)
     ratio = medians[TUNED, POWER_CUT] / medians[DEFAULT, POWER_CUT]
     yield f"after a power cut, the tuned job has {ratio:.0%} of the default gap"
 
@@ -75,9 +75,12 @@ def _setups() -> Iterator[tuple[str, tuple[str, ...]]]:
     with sandbox("zs") as place:
         job = ("--", str(write_script(place / "job", f"{RECORD}; exec sleep 3600")))
         start = ("--leader-script", str(write_script(place / "start", RECORD)))
+        hooks = (*start, "--follower-script", str(write_script(place / "stop", "true")))
         yield DEFAULT, job
-        yield TUNED, ("--grace", "1", "--stop-grace", "300", *job)
-        yield "oneshot hooks, defaults", (*start, "--leader-mode", "oneshot", "--follower-script", "/bin/true")
+        yield "hooks, defaults", hooks
+        yield TUNED, ("--grace", "1", *job)
+        yield "hooks, --follower-timeout 5 --grace 1", (*hooks, "--follower-timeout", "5", "--grace", "1")
+        yield "hooks, --on-follower-failure retry", (*hooks, "--on-follower-failure", "retry")
 
 
 def _measure(hosts: list[Machine], fault: Fault) -> Gaps:

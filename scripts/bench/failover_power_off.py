@@ -155,7 +155,7 @@ def _site(case: Case) -> Iterator[Site]:
         start = write_script(place / "start", f"touch {place}/$ZRAFT_NODE.up; {RECORD}")
         stop = write_script(place / "stop", f"rm -f {place}/$ZRAFT_NODE.up")
         off = write_script(place / "off", f'echo "$ZRAFT_TARGET" > {place}/requests; read _ < {place}/answers')
-        flags = ["--leader-mode", "oneshot", "--leader-script", str(start), "--follower-script", str(stop)]
+        flags = ["--leader-script", str(start), "--follower-script", str(stop)]
         if case.has_hook:
             flags += ["--power-off-script", str(off)]
         with joined_hosts(*flags) as (bridge, hosts), _switch(place, hosts):
