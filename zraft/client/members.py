@@ -91,6 +91,9 @@ class MembersClient:
     def remove(self, *nodes: NodeId) -> Members:
         """Remove members, all in one change. If the leader is among them, it transfers leadership.
 
+        First `drain` the job's node with `wait`. Otherwise the job gets no stop grace, and starts elsewhere even if its
+        follower hook fails.
+
         If a member ran the job during `pause_hooks` and no longer answers, the job may still be running.
         If you name that member in `remove`, in `renew`, or as `replaces`, zraft assumes that its host is off. Unlike
         the commands, these calls do not ask you to confirm that. So power the host off first, or two copies of the
