@@ -119,7 +119,7 @@ def test_wait_on_a_standby_says_that_it_has_seen_the_job_of_another_host():
         (cluster.place / "job.env").write_text("QUEUE=bulk\n")
         said = cluster.run("job", "set", "--dir", standby, "--wait", "--script-env-file", "job.env", "--", *GREETER)
         assert f"{holder} runs the job that is saved on its own host" in said.stderr
-        assert re.search("put them into .*job.env", said.stderr)
+        assert re.search("put them into .*job.env", said.stdout)
 
 
 def test_followed_output_has_each_line_once_across_a_failover():
