@@ -1,10 +1,13 @@
 """Which node gets the job before its node is removed. No processes."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from tests.replica.finishing_situations import with_stop_grace
 from tests.replica.virtual_power_off import Hosts
 from zraft.admin.job.removal import successor
+from zraft.cli.common import removal
 from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
 from zraft.wire.requests import HooksPause
@@ -56,3 +59,12 @@ def test_paused_job_stays():
     hosts = cluster()
     hosts.ask(hosts["n1"], HooksPause(1, True))
     assert chosen(hosts, "n1") is None
+
+
+def test_yes_skips_the_move_and_notes_the_short_grace(monkeypatch, capsys):
+    statuses = with_stop_grace().statuses()
+    members = SimpleNamespace(members=[SimpleNamespace(node=id, role="voter") for id in ("n1", "n2")])
+    monkeypatch.setattr(removal, "ask_all", lambda config: (config, statuses))
+    monkeypatch.setattr(removal, "transfer", lambda *_: pytest.fail("the job was moved"))
+    removal.stop_job_first(None, members, ["n1"], yes=True)
+    assert "only --grace" in capsys.readouterr().err
