@@ -9,7 +9,8 @@ The tables of ``zraft help speed`` come from these commands. Each script's docst
     scripts/bench/failover.py tuning
     scripts/soak tests/promises/test_promises_redis.py
     scripts/bench/failover.py keepalived --runs 3
-    scripts/bench/bench.py --against etcd --failovers 0 --rounds 3 --seconds 1.5 put:1 get:1 put:64 get:64
+    scripts/bench/interfaces.py --seconds 0.35
+    scripts/bench/bench.py --against etcd --failovers 0 --rounds 3 --seconds 1 put:1 get:1 put:64 get:64
     scripts/bench/bench_class.py --rounds 5 --seconds 3
 
 Further figures come from tests, here on two cores of an AMD EPYC:

@@ -170,11 +170,19 @@ def built_loader() -> Iterator[str]:
 
 
 def measure_api(loader: str, endpoint: str, encoding: str, each: Load, seconds: float, value: bytes) -> Speed:  # noqa: PLR0917
-    """Measure etcd's API at an endpoint."""
+    """Measure etcd's API at an endpoint, with the keys of `zraft bench`."""
+    entries = [(f"{load.PREFIX}{number:04d}", value.decode()) for number in range(load.KEYS)]
+    return run_loader(loader, endpoint, encoding, each, seconds, entries)
+
+
+def run_loader(  # noqa: PLR0917
+    loader: str, endpoint: str, encoding: str, each: Load, seconds: float, entries: list[tuple[str, str]]
+) -> Speed:
+    """Load an endpoint with requests for these keys and values."""
     words = {"endpoint": endpoint, "operation": each.operation, "in-flight": each.in_flight, "seconds": seconds}
-    words |= {"value-bytes": len(value), "json": encoding == "JSON"}
-    options = [f"-{name}={text}" for name, text in words.items()]
-    done = subprocess.run([loader, *options], stdout=subprocess.PIPE, text=True, check=True)  # noqa: S603
+    options = [f"-{name}={text}" for name, text in (words | {"encoding": encoding}).items()]
+    given = json.dumps([{"key": key, "value": value} for key, value in entries])
+    done = subprocess.run([loader, *options], input=given, stdout=subprocess.PIPE, text=True, check=True)  # noqa: S603
     return Speed(*map(float, done.stdout.split()))
 
 
