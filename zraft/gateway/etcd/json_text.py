@@ -1,26 +1,43 @@
-"""Converts a protobuf message to JSON in short pieces.
+"""Converts a protobuf message to JSON, and a long one in pieces, so that the event loop can run between them.
 
-`json_format` is slow Python code that cannot yield to the event loop. So a long message is converted part by part.
+The result is that of protobuf's `json_format`, for the types that etcd's messages have. That module takes several
+times as long, which is most of the time of a listing.
 """
 
-import json
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from google.protobuf import json_format
+import msgspec
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-WHOLE_BYTES_MAX = 16 << 10
+WHOLE_BYTES_MAX = 64 << 10
 """A message of this size is converted at once."""
 _ITEMS = 500
 """How many items of a list of scalars are converted at once."""
-encode = json.JSONEncoder(separators=(",", ":")).encode
+_LONG_INTEGERS = (FieldDescriptor.TYPE_INT64, FieldDescriptor.TYPE_UINT64)
+"""These are strings in JSON."""
 
 
 def text_of(message: Message) -> str:
     """Return a message in one piece."""
-    return encode(json_format.MessageToDict(message, preserving_proto_field_name=True))
+    return msgspec.json.encode(_document(message)).decode()
+
+
+def _document(message: Message) -> dict[str, object]:
+    return {field.name: _plain(field, value) for field, value in message.ListFields()}
+
+
+def _plain(field: FieldDescriptor, value: Any) -> object:
+    """Return the value of a field, or one item of it, as msgspec takes it. msgspec writes bytes in base64."""
+    if type(value) is int:
+        if field.type in _LONG_INTEGERS:
+            return str(value)
+        named = None if field.enum_type is None else field.enum_type.values_by_number.get(value)
+        return value if named is None else named.name
+    if isinstance(value, (bytes, str, bool)):
+        return value
+    return _document(value) if isinstance(value, Message) else [_plain(field, each) for each in value]
 
 
 def pieces_of(message: Message) -> Iterator[str]:

@@ -47,6 +47,7 @@ _BLANKS = re.compile(r"[ \t\r\n]*")
 _REASON_MAX = 300
 """A parser's error is cut to this length, because it quotes the request, which can be long."""
 _decode = json.JSONDecoder().raw_decode
+_encode = json.JSONEncoder(separators=(",", ":")).encode
 
 
 class EtcdJson:
@@ -88,7 +89,7 @@ class EtcdJson:
         except Failure as failure:
             error = {"error": failure.message, "code": int(failure.code), "message": failure.message}
             document = error if stream is None else {"error": {"grpc_code": error["code"], **error}}
-            body = f"{json_text.encode(document)}\n".encode()
+            body = f"{_encode(document)}\n".encode()
             if stream is not None and stream.has_begun:
                 await stream.end(body)
             else:
