@@ -3,9 +3,11 @@
 import asyncio
 import time
 
+import pytest
+
 from tests.gateway.socket_rig import Socket
 from zraft.gateway import accepted
-from zraft.gateway.accepted import UNREAD_S, Accepted, Connections
+from zraft.gateway.accepted import GATHERED_BYTES_MAX, UNREAD_S, Accepted, Connections
 from zraft.gateway.tls_connection import HANDSHAKE_S, TlsConnection
 
 
@@ -24,6 +26,34 @@ def test_client_that_reads_slowly_stays_until_it_stops():
         assert not socket.is_closed
         connection.look(now + 1)
         assert socket.is_closed
+
+    asyncio.run(run())
+
+
+def test_writes_of_one_turn_are_sent_together_unless_they_are_long():
+    async def run():
+        connection, sent = Accepted(Connections(), asyncio.Protocol), []
+        Socket(connection, sent.append)
+        connection.write(b"head")
+        connection.write(b"body")
+        assert (sent, connection.get_write_buffer_size()) == ([], 8)
+        await asyncio.sleep(0)
+        assert (sent, connection.get_write_buffer_size()) == ([b"headbody"], 0)
+        connection.write(b"head")
+        connection.write(bytes(GATHERED_BYTES_MAX))
+        assert sent[1:] == [b"head" + bytes(GATHERED_BYTES_MAX)]
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("end", [Accepted.close, Accepted.abort, Accepted.eof_received])
+def test_last_write_is_sent_before_the_end(end):
+    async def run():
+        connection, sent = Accepted(Connections(), asyncio.Protocol), []
+        Socket(connection, sent.append)
+        connection.write(b"last")
+        end(connection)
+        assert sent == [b"last"]
 
     asyncio.run(run())
 

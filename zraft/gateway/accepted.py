@@ -17,6 +17,8 @@ UNREAD_S = 30.0
 """How long an HTTP/1.1 client may read nothing while data waits for it."""
 CHECK_S = 1.0
 """How often the timeouts of all connections are checked."""
+GATHERED_BYTES_MAX = 64 << 10
+"""Once this much has been written in one turn of the event loop, it is sent at once."""
 _TOO_MANY = b"too many connections; try again later\n"
 _REFUSAL = (
     b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain\r\ncontent-length: %d\r\nconnection: close\r\n\r\n%b"
@@ -90,6 +92,8 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
         """Runs while the refusal is not known."""
         self._held = b""
         """What has arrived meanwhile."""
+        self._gathered = bytearray()
+        """What has been written in this turn of the event loop."""
         self.unread_s = UNREAD_S
         self.on_look: Callable[[float], None] | None = None
         self._unsent = 0
@@ -137,6 +141,10 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
             self.pause_reading()
         elif self._protocol is not None:
             self._protocol.data_received(data)
+
+    def eof_received(self) -> None:
+        """Send what has been written, since the socket closes now."""
+        self._send_gathered()
 
     def pause_writing(self) -> None:
         """Tell the protocol that the client lags."""
@@ -193,13 +201,25 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
         return default if name == "socket" else self._socket.get_extra_info(name, default)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Send bytes, unless the connection has ended."""
-        if not self._socket.is_closing():
+        """Send bytes after this turn of the event loop, unless the connection has ended.
+
+        So the headers and the body of an answer share one system call, and wake the client only once.
+        """
+        if not self._gathered:
+            asyncio.get_running_loop().call_soon(self._send_gathered)
+        self._gathered += data
+        if len(self._gathered) >= GATHERED_BYTES_MAX:
+            self._send_gathered()
+
+    def _send_gathered(self) -> None:
+        data = self._gathered
+        self._gathered = bytearray()
+        if data and not self._socket.is_closing():
             self._socket.write(data)
 
     def get_write_buffer_size(self) -> int:
         """Return how many bytes the kernel has not taken yet."""
-        return self._socket.get_write_buffer_size()
+        return len(self._gathered) + self._socket.get_write_buffer_size()
 
     def pause_reading(self) -> None:
         """Stop reading."""
@@ -217,8 +237,10 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
 
     def close(self) -> None:
         """End it once the client has all that was sent."""
+        self._send_gathered()
         self._socket.close()
 
     def abort(self) -> None:
         """End it at once."""
+        self._send_gathered()
         self._socket.abort()

@@ -80,6 +80,7 @@ class TlsConnection(Accepted):
     def _fail(self, error: ssl.SSLError) -> None:
         """Send the alert for a TLS error, and end the connection."""
         self._flush()
+        self._send_gathered()
         if self._is_open:
             self._socket.close()
             return
@@ -98,6 +99,7 @@ class TlsConnection(Accepted):
 
     def eof_received(self) -> None:
         """Log a client that abandons its handshake. A port probe sends nothing, and is not logged."""
+        super().eof_received()
         if self._session is not None and not (self._is_open or self._has_failed):
             self._tls.refused(self._peer, "the client has closed the connection; it may not trust --cert")
 
