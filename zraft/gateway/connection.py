@@ -81,12 +81,12 @@ class Connection(HttpToolsProtocol):
                 return
             self._http2 = None
             self._first = b""
-        is_between_requests = self.cycle is None or self.cycle.response_complete
-        if is_between_requests and self._timer is None:
-            self._wait_for_headers()
         self._unset_keepalive_if_required()
         self._pending_bytes += len(data)
         self._parse(data)
+        is_between_requests = self.cycle is None or self.cycle.response_complete
+        if is_between_requests and self._timer is None:  # Most headers arrive in one piece, and need no timer.
+            self._wait_for_headers()
         if self._pending_bytes > HEADERS_BYTES_MAX:
             self._refuse(431, _TOO_LONG)
 

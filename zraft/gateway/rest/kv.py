@@ -12,7 +12,7 @@ from zraft.client.transactions import Delete, Put, raw
 from zraft.errors import EmptyKey, InvalidRequest, NotFound, TooLarge
 from zraft.gateway.access import Right, needs
 from zraft.gateway.backend import Backend
-from zraft.gateway.dependencies import Cluster
+from zraft.gateway.dependencies import backend_of
 from zraft.gateway.problems import EnvelopeRoute, Json, Problem, refuse_other_methods
 from zraft.gateway.rest.preconditions import Preconditions, tag_of
 from zraft.gateway.ui import page
@@ -70,11 +70,11 @@ router = APIRouter(route_class=DataRoute, tags=["keys"], default_response_class=
 
 @router.head(_PATH, include_in_schema=False)
 @router.get(_PATH, **_documented(200, 304, 404))
-async def read_key(backend: Cluster, request: Request) -> Response:
+async def read_key(request: Request) -> Response:
     """Show the value of a key."""
     key = key_of(request)
     conditions = Preconditions.of(request.headers)
-    entry = await backend.store.kv.entry(key)
+    entry = await backend_of(request).store.kv.entry(key)
     if entry is None:
         raise _missing(key)
     headers = HEADERS | {"ETag": tag_of(entry.mod_revision)}
@@ -89,21 +89,21 @@ async def read_key(backend: Cluster, request: Request) -> Response:
     dependencies=[needs(Right.WRITE)],
     **_documented(204, 201, 403, 413, 414, 507, requestBody={"content": _VALUE}),
 )
-async def put_key(backend: Cluster, request: Request) -> Response:
+async def put_key(request: Request) -> Response:
     """Set a key to the body, whatever its type is."""
     key = key_of(request)
     conditions = Preconditions.of(request.headers)
-    old_revision, revision = await _change(backend, conditions, Put(key, await _value_of(request)))
+    old_revision, revision = await _change(backend_of(request), conditions, Put(key, await _value_of(request)))
     _check(conditions, old_revision)
     return Response(status_code=204 if old_revision else 201, headers=HEADERS | {"ETag": tag_of(revision)})
 
 
 @router.delete(_PATH, dependencies=[needs(Right.WRITE)], **_documented(204, 403, 404))
-async def delete_key(backend: Cluster, request: Request) -> Response:
+async def delete_key(request: Request) -> Response:
     """Remove a key."""
     key = key_of(request)
     conditions = Preconditions.of(request.headers)
-    old_revision, _ = await _change(backend, conditions, Delete(key))
+    old_revision, _ = await _change(backend_of(request), conditions, Delete(key))
     if not old_revision:
         raise _missing(key)  # This comes before the conditions: RFC 9110, section 13.2.1.
     _check(conditions, old_revision)
