@@ -42,6 +42,9 @@ def test_writes_of_one_turn_are_sent_together_unless_they_are_long():
         connection.write(b"head")
         connection.write(bytes(GATHERED_BYTES_MAX))
         assert sent[1:] == [b"head" + bytes(GATHERED_BYTES_MAX)]
+        connection.gathers = False
+        connection.write(b"frame")
+        assert sent[2:] == [b"frame"]
 
     asyncio.run(run())
 

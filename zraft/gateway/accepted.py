@@ -77,6 +77,9 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
     ----------
     refusal : str
         Why the gateway does not trust its client; see `accounts`. The protocol gets no data until that is known.
+    gathers : bool
+        Whether what is written waits for the next turn of the event loop. The headers and the body of an answer then
+        share one system call, and wake the client only once.
     unread_s : float
         How long its client may read nothing while data waits for it.
     on_look : callable or None
@@ -92,6 +95,7 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
         """Runs while the refusal is not known."""
         self._held = b""
         """What has arrived meanwhile."""
+        self.gathers = True
         self._gathered = bytearray()
         """What has been written in this turn of the event loop."""
         self.unread_s = UNREAD_S
@@ -201,15 +205,13 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
         return default if name == "socket" else self._socket.get_extra_info(name, default)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Send bytes after this turn of the event loop, unless the connection has ended.
-
-        So the headers and the body of an answer share one system call, and wake the client only once.
-        """
-        if not self._gathered:
-            asyncio.get_running_loop().call_soon(self._send_gathered)
+        """Send bytes, unless the connection has ended."""
+        is_first = not self._gathered
         self._gathered += data
-        if len(self._gathered) >= GATHERED_BYTES_MAX:
+        if not self.gathers or len(self._gathered) >= GATHERED_BYTES_MAX:
             self._send_gathered()
+        elif is_first:
+            asyncio.get_running_loop().call_soon(self._send_gathered)
 
     def _send_gathered(self) -> None:
         data = self._gathered

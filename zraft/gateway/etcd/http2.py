@@ -83,6 +83,7 @@ class Http2Server:
         """Take a connection over from HTTP/1.1. `first` is what has arrived so far."""
         connection = _Connection(self, transport)
         transport.set_protocol(connection)
+        transport.gathers = False  # `_flush` writes only once in each turn.
         transport.unread_s = UNREAD_S
         transport.on_look = connection.look
         connection.data_received(first)
