@@ -1,6 +1,7 @@
 """Connections count from their accept, and only a client that takes nothing is cut off."""
 
 import asyncio
+import ssl
 import time
 
 import pytest
@@ -86,5 +87,20 @@ def test_silent_handshakes_count_give_way_and_end(monkeypatch):
         made[1].look(time.monotonic() + HANDSHAKE_S)
         made[2].look(time.monotonic() + HANDSHAKE_S / 2)
         assert [each.is_closed for each in sockets] == [True, True, False] and log == ["it was not complete after 10 s"]
+
+    asyncio.run(run())
+
+
+def test_alert_of_a_failed_handshake_is_sent_before_the_end():
+    tls, hello = Refusals(), ssl.MemoryBIO()
+    tls.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # It has no certificate.
+    with pytest.raises(ssl.SSLWantReadError):
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), hello, server_hostname="a").do_handshake()
+
+    async def run():
+        connection, sent = TlsConnection(Connections(), asyncio.Protocol, tls), []
+        Socket(connection, sent.append).write_eof = lambda: sent.append(b"")
+        connection.data_received(hello.read())
+        assert [each[:1] for each in sent] == [b"\x15", b""]  # 0x15 is the type of an alert.
 
     asyncio.run(run())
