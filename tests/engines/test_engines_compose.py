@@ -197,7 +197,7 @@ def test_compose_volumes_of_the_last_release_come_up_with_data_and_secret(projec
 
 def test_deployment_of_a_pair_leaves_only_the_project_of_the_new_release(engine):
     page = (ROOT / "zraft/docs/jobs/deploy.md").read_text()
-    give, deploy, with_stop = re.findall(r"^```text\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
+    give, deploy, _ = re.findall(r"^```text\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
     image = re.search(r"^FROM (\S+)", (ROOT / "config/docker/Dockerfile").read_text(), re.MULTILINE)[1]
     service = {"image": image, "command": "sleep 600", "network_mode": "none", "stop_signal": "SIGKILL"}
     for name in "12":
@@ -211,6 +211,6 @@ def test_deployment_of_a_pair_leaves_only_the_project_of_the_new_release(engine)
     assert engine.run("docker compose ls --quiet").split() == ["1"]
     engine.run(enter + deploy)
     assert engine.run("docker compose ls --quiet").split() == ["2"]
-    engine.run(enter + with_stop.replace("releases/2", "releases/1"))
+    engine.run(f"{enter}ln -sfn releases/1 current && zraft job stop && zraft job start")
     assert engine.run("docker compose ls --quiet").split() == ["1"]
     engine.run(f"{enter}zraft cluster down")
