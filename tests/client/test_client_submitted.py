@@ -144,6 +144,14 @@ def test_block_that_raises_neither_waits_nor_replaces_its_error(cluster, connect
     assert future.exception(0)
 
 
+def test_block_that_exits_with_a_failure_prints_the_unanswered_writes(cluster, connect, capsys):
+    with pytest.raises(SystemExit), connect(timeout_s=600) as client:
+        swallow_writes(cluster)
+        client.kv.submit_put("a", b"")
+        raise SystemExit(1)
+    assert "1 of its submitted writes unanswered" in capsys.readouterr().err
+
+
 def press_ctrl_c(*_):
     raise KeyboardInterrupt
 
@@ -214,7 +222,7 @@ def test_asynchronous_client_ends_in_the_same_way(cluster):
         swallow_writes(cluster)
         with pytest.raises(KeyError, match="1 of its submitted writes unanswered"):
             async with AsyncClient(cluster.config, timeout_s=600) as client:
-                await client.catalog.topic.submit_register("t")
+                client._part.kv.submit_put("a", b"")
                 raise KeyError
 
     asyncio.run(main())

@@ -16,7 +16,7 @@ from typing import Any, cast
 
 from zraft.client.calls.call import Call
 from zraft.client.calls.operations import Result, Wait, Work
-from zraft.client.calls.submitted import SubmittedWrites, failure_line
+from zraft.client.calls.submitted import SubmittedWrites, report_with
 from zraft.client.patterns.servers import warn_of_uwsgi
 from zraft.client.transport.connection import Connection, closed_error
 from zraft.client.transport.keepalive import LeaseKeeper
@@ -199,8 +199,8 @@ class Caller:
         """Release the locks, fail all calls in flight, and free the client's resources in this process.
 
         With `finishes_writes`, first wait for the writes that the program has submitted, and in the end raise the error
-        that `SubmittedWrites.end` returns. That error becomes a note on the `failure` that ends the client's block, or
-        on the exception that interrupts the wait.
+        that `SubmittedWrites.end` returns. That error is reported with the `failure` that ends the client's block, or
+        with the exception that interrupts the wait.
         """
         if sys.is_finalizing():  # Python has stopped the threads that would do this.
             return
@@ -223,7 +223,7 @@ class Caller:
             if was_open:
                 error = own.writes.end()
                 if failure is not None and error is not None:
-                    failure.add_note(failure_line(error))
+                    report_with(failure, error)
                 own.close()
         if finishes_writes and error is not None:
             raise error

@@ -103,7 +103,15 @@ class UnreadError:
             self._writes.dropped(self.failure)
 
 
-def failure_line(error: BaseException) -> str:
+def report_with(failure: BaseException, error: BaseException) -> None:
+    """Show an error of `SubmittedWrites.end` together with the exception that ends the client."""
+    if isinstance(failure, SystemExit):  # Python prints no traceback for it, and so no notes.
+        print(_failure_line(error), file=sys.stderr)
+    else:
+        failure.add_note(_failure_line(error))
+
+
+def _failure_line(error: BaseException) -> str:
     """Return the line for an error of `SubmittedWrites.end` that cannot be raised."""
     return f"zraft: a submitted write has failed: {type(error).__name__}: {error}"
 
@@ -119,4 +127,4 @@ def _finish_at_exit() -> None:
     finally:
         for writes in own:
             if (error := writes.end()) is not None:
-                print(failure_line(error), file=sys.stderr)
+                print(_failure_line(error), file=sys.stderr)
