@@ -176,9 +176,10 @@ def test_stop_of_a_minority_keeps_the_order_and_lets_the_job_move(cluster, worke
     assert "no longer starts the job" not in cluster.run("cluster", "logs").stdout
 
 
-def test_removal_of_the_jobs_node_waits_for_the_job(cluster, worker):
+@pytest.mark.parametrize("flags", [(), ("--yes",)])
+def test_removal_of_the_jobs_node_waits_for_the_job(cluster, worker, flags):
     run = start(cluster, worker)
-    with cluster.sandbox.running("cluster", "remove", run.node) as removal:
+    with cluster.sandbox.running("cluster", "remove", run.node, *flags) as removal:
         await_progress(removal, run, "a leadership transfer")
         worker.keeps_working(run)
         worker.finish(run)

@@ -1,6 +1,7 @@
 """Which node gets the job before its node is removed. No processes."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -8,6 +9,7 @@ from tests.replica.finishing_situations import with_stop_grace
 from tests.replica.virtual_power_off import Hosts
 from zraft.admin.job.removal import successor
 from zraft.cli.common import removal
+from zraft.errors import ZraftError
 from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
 from zraft.wire.requests import HooksPause
@@ -61,10 +63,31 @@ def test_paused_job_stays():
     assert chosen(hosts, "n1") is None
 
 
-def test_yes_skips_the_move_and_notes_the_short_grace(monkeypatch, capsys):
-    statuses = with_stop_grace().statuses()
-    members = SimpleNamespace(members=[SimpleNamespace(node=id, role="voter") for id in ("n1", "n2")])
+def remove_with_yes(monkeypatch, statuses, transfer, voters=("n1", "n2")):
+    members = SimpleNamespace(members=[SimpleNamespace(node=id, role="voter") for id in voters])
     monkeypatch.setattr(removal, "ask_all", lambda config: (config, statuses))
-    monkeypatch.setattr(removal, "transfer", lambda *_: pytest.fail("the job was moved"))
+    monkeypatch.setattr(removal, "transfer", transfer)
     removal.stop_job_first(None, members, ["n1"], yes=True)
+
+
+def test_yes_moves_a_running_job_too(monkeypatch, capsys):
+    targets = []
+    remove_with_yes(monkeypatch, with_stop_grace().statuses(), lambda _, target, *__: targets.append(target))
+    assert (targets, capsys.readouterr().err) == (["n2"], "")
+
+
+def test_yes_goes_on_if_the_move_fails(monkeypatch, capsys):
+    remove_with_yes(monkeypatch, with_stop_grace().statuses(), Mock(side_effect=ZraftError("n2 is slow")))
+    assert "only --grace: n2 is slow" in capsys.readouterr().err
+
+
+def test_yes_does_not_move_hooks_that_have_no_stop_grace(monkeypatch, capsys):
+    hosts = cluster()
+    hosts.run(500)
+    remove_with_yes(monkeypatch, {id: hosts.status(hosts[id]) for id in NODES}, transfer := Mock())
+    assert (transfer.called, capsys.readouterr().err) == (False, "")
+
+
+def test_removal_without_a_successor_notes_the_short_grace(monkeypatch, capsys):
+    remove_with_yes(monkeypatch, with_stop_grace().statuses(), None, voters=["n1"])
     assert "only --grace" in capsys.readouterr().err

@@ -184,7 +184,7 @@ def remove(
     host is off: type yes, or pass --yes.
 
     The job first moves to another member. If its follower hook fails, your service may still be up, so the removal
-    needs your confirmation too. --yes skips both steps, so the job gets only --grace to exit.
+    needs your confirmation too. With --yes, the removal goes on even if the job cannot move.
 
     Exit code 2: one of the nodes is not a member; none is removed.
     """

@@ -82,15 +82,23 @@ def confirm(
 def stop_job_first(config: Config, members: Members, nodes: Collection[NodeId], *, yes: bool) -> None:
     """Move the job away from `nodes` while they are members; ask the user if its follower hook does not succeed.
 
-    With ``--yes``, or without a successor, only note that the job gets no stop grace.
+    With ``--yes``, only a job that would lose its stop grace moves, and the removal goes on whatever happens.
     """
     config, before = ask_all(config)
     target = successor(before, [each.node for each in members.members if each.role == "voter"], nodes)
-    if yes or target is None:
-        for node in nodes:
-            if note := removal_note(before.get(node)):
-                print_note(note)
-        return
+    short_grace = next(filter(None, (removal_note(before.get(node)) for node in nodes)), "")
+    if target is not None and not yes:
+        _move_job(config, before, nodes, target)
+    elif target is not None and short_grace:
+        try:
+            transfer(config, target, None, print_note)
+        except ZraftError as error:
+            print_note(f"the job did not move first, so it may get only --grace: {error}")
+    elif short_grace:
+        print_note(short_grace)
+
+
+def _move_job(config: Config, before: Statuses, nodes: Collection[NodeId], target: NodeId) -> None:
     try:
         transfer(config, target, None, print_note)
     except ZraftError as error:
