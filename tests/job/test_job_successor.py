@@ -64,7 +64,7 @@ def test_paused_job_stays():
 
 
 def remove_with_yes(monkeypatch, statuses, transfer, voters=("n1", "n2")):
-    members = SimpleNamespace(members=[SimpleNamespace(node=id, role="voter") for id in voters])
+    members = SimpleNamespace(leader="n1", members=[SimpleNamespace(node=id, role="voter") for id in voters])
     monkeypatch.setattr(removal, "ask_all", lambda config: (config, statuses))
     monkeypatch.setattr(removal, "transfer", transfer)
     removal.stop_job_first(None, members, ["n1"], yes=True)
@@ -74,6 +74,30 @@ def test_yes_moves_a_running_job_too(monkeypatch, capsys):
     targets = []
     remove_with_yes(monkeypatch, with_stop_grace().statuses(), lambda _, target, *__: targets.append(target))
     assert (targets, capsys.readouterr().err) == (["n2"], "")
+
+
+def test_slow_leader_is_asked_again_before_its_removal(monkeypatch):
+    statuses = with_stop_grace().statuses()
+    members = SimpleNamespace(leader="n1", members=[SimpleNamespace(node=id, role="voter") for id in ("n1", "n2")])
+    monkeypatch.setattr(removal, "ask_all", lambda config: (config, statuses | {"n1": None}))
+    monkeypatch.setattr(removal, "ask_statuses", lambda *_, **__: {"n1": statuses["n1"]})
+    monkeypatch.setattr(removal, "transfer", transfer := Mock())
+    removal.stop_job_first(None, members, ["n1"], yes=True)
+    assert transfer.called
+
+
+def test_removal_does_not_take_a_silent_leader_for_a_clean_stop(monkeypatch):
+    hosts = cluster()
+    hosts.run(500)
+    statuses, outcomes = {id: hosts.status(hosts[id]) for id in NODES}, []
+
+    def poll(config, take):
+        outcomes.extend(take(config, each) for each in (statuses | {"n1": None}, statuses))
+
+    monkeypatch.setattr(removal, "transfer", Mock())
+    monkeypatch.setattr(removal, "poll", poll)
+    removal._move_job(None, {"n1": SimpleNamespace(host_loss=SimpleNamespace(pause_ms=600_000))}, ["n2"], "n1")
+    assert outcomes == [None, ""]
 
 
 def test_yes_goes_on_if_the_move_fails(monkeypatch, capsys):

@@ -61,9 +61,7 @@ def confirm(
     Return two things for the time after the removal: a warning to print, or an empty text, and a function that waits
     until the job has ended on a removed node.
     """
-    config, statuses = ask_all(config)
-    if members.leader in statuses and statuses[members.leader] is None:
-        statuses |= ask_statuses(config, [members.leader], timeout_s=_ANSWER_S)
+    config, statuses = _ask_with_leader(config, members)
     # For each node to remove, whether it answers the leader.
     answering = {each.node: each.answers for each in members.members if each.node in nodes}
     lease = unbounded_lease(statuses, answering)  # None unless one of those nodes holds an unbounded lease.
@@ -84,7 +82,7 @@ def stop_job_first(config: Config, members: Members, nodes: Collection[NodeId], 
 
     With ``--yes``, only a job that would lose its stop grace moves, and the removal goes on whatever happens.
     """
-    config, before = ask_all(config)
+    config, before = _ask_with_leader(config, members)
     target = successor(before, [each.node for each in members.members if each.role == "voter"], nodes)
     short_grace = next(filter(None, (removal_note(before.get(node)) for node in nodes)), "")
     if target is not None and not yes:
@@ -98,6 +96,14 @@ def stop_job_first(config: Config, members: Members, nodes: Collection[NodeId], 
         print_note(short_grace)
 
 
+def _ask_with_leader(config: Config, members: Members) -> tuple[Config, Statuses]:
+    """Ask all nodes for their status, and give a slow leader more time, since its status decides."""
+    config, statuses = ask_all(config)
+    if members.leader in statuses and statuses[members.leader] is None:
+        statuses |= ask_statuses(config, [members.leader], timeout_s=_ANSWER_S)
+    return config, statuses
+
+
 def _move_job(config: Config, before: Statuses, nodes: Collection[NodeId], target: NodeId) -> None:
     try:
         transfer(config, target, None, print_note)
@@ -108,7 +114,10 @@ def _move_job(config: Config, before: Statuses, nodes: Collection[NodeId], targe
 
     def outcome(_: Config, statuses: Statuses) -> str | None:
         warning = awaited_holder_warning(statuses, nodes)
-        return warning if not warning or job_state(statuses).is_blocked or monotonic() >= until else None
+        # Only a leader knows whether the job waits.
+        has_leader = any(each is not None and each.leader == name for name, each in statuses.items())
+        is_settled = has_leader and (not warning or job_state(statuses).is_blocked)
+        return warning if is_settled or monotonic() >= until else None
 
     if warning := poll(config, outcome):
         confirm_host_is_off(warning, yes=False)
