@@ -76,6 +76,7 @@ def other_values(place: Path) -> dict:
         "security.cluster_keys": pair.public,
         "discovery.dns": "localhost",
         "modules.path": [str(place)],
+        "gateway.accounts": ["nobody"],
     }
     by_type = {bool: lambda default: not default, int: lambda default: default * 2, float: lambda default: default * 2}
     return {key: texts.get(key) or by_type[type(field.default)](field.default) for key, field in OPTIONS.items()}

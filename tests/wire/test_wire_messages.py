@@ -76,8 +76,8 @@ def test_every_message_has_its_own_kind() -> None:
 def test_layout_on_the_wire_is_unchanged() -> None:
     """Nodes of different versions exchange messages: any change here, but for a field at the end, needs a new protocol version."""
     head, body = Codec(0x0102030405060708, "n1", 0x1112131415161718).encode(Heartbeat(3, 2, 1))
-    assert head.hex(" ") == "7a 52 01 07 01 02 03 04 05 06 07 08 11 12 13 14 15 16 17 18 cd 8b a7 b5 6e 31"
-    assert body.hex(" ") == "9b 03 02 01 c0 00 c0 a0 c2 c0 c2 c0"
+    assert head.hex(" ") == "7a 52 01 07 01 02 03 04 05 06 07 08 11 12 13 14 15 16 17 18 a3 e1 2f 3a 6e 31"
+    assert body.hex(" ") == "9d 03 02 01 c0 00 c0 a0 c2 c0 c2 c0 c0 00"
 
 
 @pytest.mark.parametrize("kind", KINDS.values(), ids=lambda kind: kind.__name__)
