@@ -55,6 +55,7 @@ PROVEN = (
     "zraft status --strict",
     "sudo systemctl",
     "sudo journalctl",
+    "a$ zraft job set -- python3 job.py",
     "# start-redis.sh",
     "# stop-redis.sh",
     "chmod +x start-redis.sh",
