@@ -72,7 +72,7 @@ kv put '' - --timeout inf --dir b
 kv increment a --by -99999999999999999999
 kv increment a --by +007 --ttl .5
 kv increment a --by 1_000 --ttl 5.
-cluster up --machine a:A --machine b:B --leader-mode service --dir b
+cluster up --machine a:A --machine b:B --http-account a --leader-mode service --dir b
 escort march --to 1 -2
 lock -xnw5 a ls -l \udcff
 lock a --ttl=2 -- ls -- -n
