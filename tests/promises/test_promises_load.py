@@ -77,8 +77,10 @@ def heavy_requests(client: Client, random: Random) -> dict[str, Callable[[], Fut
 
 
 def await_all(futures: list[Future]) -> None:
-    for future in futures:
-        future.result()
+    """Raise the first error only after reading all, since closing the client raises any that is unread."""
+    errors = [error for future in futures if (error := future.exception())]
+    if errors:
+        raise errors[0]
 
 
 def read_some(watches: list[Watch], clients: list[Client], seen: Counter[str]) -> None:
