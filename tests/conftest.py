@@ -117,7 +117,7 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
     return report
 
 
-def pytest_terminal_summary(terminalreporter: "pytest.TerminalReporter") -> None:
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Write the names of the skipped tests to the file ``ZRAFT_SKIPPED``, so that ``.ci/run`` can run them as root.
 
     Their parameters are left out, since those may differ in another checkout.

@@ -59,7 +59,7 @@ class Compacted(InvalidRequest):
         super().__init__(message)
         self.revision = revision
 
-    def __reduce__(self) -> tuple[type["Compacted"], tuple[str, int]]:
+    def __reduce__(self) -> tuple[type[Compacted], tuple[str, int]]:
         return type(self), (str(self), self.revision)
 
 

@@ -92,7 +92,7 @@ class LockWatch:
         """Return what has happened to the file; empty if nothing has, or if the file system does not tell."""
         try:
             info = self._path.lstat()
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return "removed"
         except OSError:
             return ""

@@ -9,6 +9,10 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
+lazy from struct import error as too_large
+
+lazy import zmq
+lazy from zmq.utils import z85
 
 from zraft.errors import ConfigError
 
@@ -39,8 +43,6 @@ class KeyPair(NamedTuple):
 
 def check_curve() -> None:
     """Raise `ConfigError` if libzmq was built without CURVE."""
-    import zmq  # noqa: PLC0415 - the configuration is read without it
-
     if not zmq.has("curve"):
         raise ConfigError(
             "this libzmq cannot encrypt: it was built without CURVE; install pyzmq's own build: pip install"
@@ -50,8 +52,6 @@ def check_curve() -> None:
 
 def new_pair() -> KeyPair:
     """Return a random pair."""
-    import zmq  # noqa: PLC0415 - as above
-
     check_curve()
     # libzmq returns the public and the secret key. `pair_of` derives the former again, and encodes both in base64.
     return pair_of(zmq.curve_keypair()[1].decode())
@@ -59,9 +59,6 @@ def new_pair() -> KeyPair:
 
 def pair_of(secret: str) -> KeyPair:
     """Return the pair of a secret key; raises like `read_key`."""
-    import zmq  # noqa: PLC0415 - as above
-    from zmq.utils import z85  # noqa: PLC0415
-
     check_curve()
     secret = read_key(secret)
     return KeyPair(as_text(z85.decode(zmq.curve_public(z85.encode(as_bytes(secret))))), secret)
@@ -82,10 +79,6 @@ def read_key(text: str) -> str:
     if _Z85.fullmatch(text):
         if len(set(text)) < _Z85_DIFFERENT_MIN:
             raise ValueError("is not a key: it has too few different characters to be random; a comment begins with #")
-        from struct import error as too_large  # noqa: PLC0415 - few keys are written so
-
-        from zmq.utils import z85  # noqa: PLC0415
-
         with suppress(too_large):
             return as_text(z85.decode(text.encode()))
     raise ValueError(
@@ -122,7 +115,7 @@ class Keyring:
     """
 
     def __init__(
-        self, own: KeyPair, servers: tuple[str, ...], source: str, read: "Callable[[], Keyring | None] | None" = None
+        self, own: KeyPair, servers: tuple[str, ...], source: str, read: Callable[[], Keyring | None] | None = None
     ) -> None:
         self.own = own
         self.servers = servers
@@ -133,8 +126,8 @@ class Keyring:
 
     @classmethod
     def of_secret(
-        cls, pairs: tuple[KeyPair, ...], source: str, read: "Callable[[], Keyring | None] | None" = None
-    ) -> "Keyring":
+        cls, pairs: tuple[KeyPair, ...], source: str, read: Callable[[], Keyring | None] | None = None
+    ) -> Keyring:
         """Return the keys of a process that has the secret."""
         made = cls(pairs[0], tuple(pair.public for pair in pairs), source, read)
         made._secrets = {pair.public: pair for pair in pairs}

@@ -16,6 +16,8 @@ from pathlib import Path
 from typing import Any, BinaryIO, TextIO
 
 from zraft.errors import ConfigError
+lazy from zraft.system.descriptors import path_of_descriptor
+lazy from zraft.system.disk import sync
 
 STANDARD = Path("-")
 GZIP = b"\x1f\x8b"
@@ -48,8 +50,6 @@ class WholeOutput(io.FileIO):
 
     def sync(self) -> None:
         """Make what was written durable, if it has gone to a disk."""
-        from zraft.system.disk import sync  # noqa: PLC0415 - few commands need it
-
         mode = os.fstat(self.fileno()).st_mode
         if stat.S_ISREG(mode) or stat.S_ISBLK(mode):
             sync(self.fileno())
@@ -108,8 +108,6 @@ def reading(path: Path) -> Iterator[BinaryIO]:
 
 def by_name(path: Path) -> Path:
     """Return the path of an input for a library that opens it itself, and does not know ``-``."""
-    from zraft.system.descriptors import path_of_descriptor  # noqa: PLC0415 - as in `WholeOutput.sync`
-
     return Path(path_of_descriptor(0)) if path == STANDARD else path
 
 
@@ -144,8 +142,6 @@ def descriptor_of(path: Path) -> int | None:
 
 def _lists_descriptors(directory: Path) -> bool:
     """Return whether a directory is the one that lists this process's descriptors, such as ``/dev/fd``."""
-    from zraft.system.descriptors import path_of_descriptor  # noqa: PLC0415 - as in `WholeOutput.sync`
-
     return os.path.realpath(directory) == os.path.realpath(os.path.dirname(path_of_descriptor(0)))
 
 

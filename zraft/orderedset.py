@@ -2,12 +2,10 @@
 
 from collections.abc import Iterable, Iterator, MutableSet
 from collections.abc import Set as AbstractSet
-from typing import Any, Self, TypeVar, get_args
-
-Item = TypeVar("Item")
+from typing import Any, Self, get_args
 
 
-class OrderedSet(MutableSet[Item]):
+class OrderedSet[Item](MutableSet[Item]):
     """A mutable set in insertion order, with the methods of `set`. The order does not count for ``==``.
 
     The items of a plain set are added in sorted order, so that all nodes agree.

@@ -1,10 +1,10 @@
 """The fixtures ``zraft_client`` and ``zraft_config``; see ``zraft help recipes``.
 
 pytest loads this module in every project that has zraft installed. So it imports the rest of zraft only when a
-fixture is used.
+fixture is used. Lazy imports would not do, since pytest reads every name of a plugin.
 """
 
-from __future__ import annotations  # pytest 6 lacks the names of some types.
+from __future__ import annotations  # pytest evaluates the annotations of fixtures.
 
 import os
 from collections.abc import Iterator

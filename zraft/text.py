@@ -6,7 +6,6 @@ import re
 from bisect import bisect_left
 from collections.abc import Mapping
 from datetime import UTC, datetime, time, timedelta
-from typing import AnyStr
 
 _CONTROLS = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
 """A table for `str.translate` that escapes all control characters but tab and newline."""
@@ -22,7 +21,7 @@ def one_line(text: str) -> str:
     return text if text.isprintable() else text.translate(_ONE_LINE)
 
 
-def common_prefix(one: AnyStr, other: AnyStr) -> AnyStr:
+def common_prefix[Text: (bytes, str)](one: Text, other: Text) -> Text:
     """Return the longest beginning that two texts share. A binary search finds its length."""
     # The key is False for each position within the common beginning, and True from the first difference on.
     return one[: bisect_left(range(len(one)), True, key=lambda end: not other.startswith(one[: end + 1]))]

@@ -1,12 +1,12 @@
 # An image with zraft and its gateway. In the clone of zraft: docker build --file config/docker/Dockerfile --tag zraft .
-FROM python:3.12-slim AS build
+FROM python:3.15-slim AS build
 WORKDIR /source
 COPY pyproject.toml README.md LICENSE ./
 COPY scripts/leader.sh scripts/follower.sh scripts/
 COPY zraft zraft
 RUN python -m venv /opt/zraft && /opt/zraft/bin/pip install --no-cache-dir '.[gateway]'
 
-FROM python:3.12-slim
+FROM python:3.15-slim
 # The base image has no bytecode, and the node's user cannot write any: each probe would compile the standard library.
 RUN python -m compileall -q -x '/(tests?|site-packages)/' "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=build /opt/zraft /opt/zraft

@@ -23,7 +23,7 @@ class Version:
 
     number: int
     text: str
-    previous: "Version | None"
+    previous: Version | None
 
 
 @dataclass
@@ -31,7 +31,7 @@ class Commit:
     """Every second commit is a merge."""
 
     number: int
-    parents: "list[Commit]"
+    parents: list[Commit]
 
 
 @dataclass

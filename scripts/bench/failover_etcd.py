@@ -27,7 +27,6 @@ from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import TypeVar
 
 from bench_clusters import etcd, newest_etcd, run
 from processor_time import family_of
@@ -52,8 +51,6 @@ zraft.Client(sys.argv[1]).singleton(sys.argv[2], lambda: print(flush=True), fast
 sys.stdin.read()
 """
 
-Result = TypeVar("Result")
-
 
 def table(count: int, nodes: int = NODES_MIN) -> Iterator[str]:
     """Yield a line for each fault, with the medians of `count` runs."""
@@ -73,7 +70,7 @@ def table(count: int, nodes: int = NODES_MIN) -> Iterator[str]:
         yield f"  {fault:11}" + "".join(f"{statistics.median(each):15.3f}" for each in columns)
 
 
-def repeat(measure: Callable[[], Result], count: int, stagger_s: float | None) -> list[Result]:
+def repeat[Result](measure: Callable[[], Result], count: int, stagger_s: float | None) -> list[Result]:
     """Return the results of `count` runs, which overlap unless `stagger_s` is None."""
     if stagger_s is None:
         return [measure() for _ in range(count)]

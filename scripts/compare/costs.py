@@ -42,7 +42,7 @@ IN_FLIGHT = 256
 FIRST_PORT = 31_100
 WAIT_S = 4.0
 """How long a round looks at work that only waits."""
-Figures = Generator[float, None, None]
+Figures = Generator[float]
 """Prepares the work, and then yields the figure of one round after the other."""
 
 

@@ -109,7 +109,7 @@ def parsed(known: dict[str, Any], line: str) -> str:
 
 
 def _plain(value: Any) -> Any:
-    """Return a value as text: old versions of typer make paths, choices and lists only in the call of the command."""
+    """Return a value as text, whichever class typer has given it."""
     return [*map(_plain, value)] if isinstance(value, list | tuple) else str(getattr(value, "value", value))
 
 

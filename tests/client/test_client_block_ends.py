@@ -250,7 +250,7 @@ def enter_directly(guard):
 
 def enter_after_push(guard):
     with ExitStack() as stack:
-        stack.push(guard)  # Python 3.15 looks up the exit method as a with statement does.
+        stack.push(guard)  # Python looks up the exit method as a with statement does.
         guard.__enter__()
         stack.pop_all()
 

@@ -32,7 +32,7 @@ def get(client: Client, read: Callable[[bytes], object]) -> object:
     return client.query("kv", commands.encode(commands.Get(b"a")), read)
 
 
-def submit_get(client: Client, read: Callable[[bytes], object]) -> "Future[object]":
+def submit_get(client: Client, read: Callable[[bytes], object]) -> Future[object]:
     return client.submit_query("kv", commands.encode(commands.Get(b"a")), read)
 
 

@@ -55,7 +55,7 @@ def test_each_step_does_what_the_standard_library_does(steps: list[str]) -> None
     assert life(QuickFuture(), steps) == life(Future(), steps)
 
 
-def life(future: "Future[int]", steps: list[str]) -> list[tuple[str, object, list[str]]]:
+def life(future: Future[int], steps: list[str]) -> list[tuple[str, object, list[str]]]:
     """Return what each step does to a future, and which callbacks were called by then."""
     called: list[str] = []
     found = []

@@ -1,7 +1,6 @@
 """When the task of an asynchronous singleton is cancelled, and how often."""
 
 import asyncio
-import sys
 from contextlib import suppress
 
 import pytest
@@ -12,10 +11,9 @@ from zraft import AsyncClient
 
 cluster = pytest.fixture(fake_store)
 OPTIONS = {"ttl_s": 600, "grace_s": 0.05, "fast_handover": True}
-EAGER = pytest.param("eager", marks=pytest.mark.skipif(sys.version_info < (3, 12), reason="needs eager tasks"))
 
 
-@pytest.fixture(params=["lazy", EAGER])
+@pytest.fixture(params=["lazy", "eager"])
 def run(request, cluster):
     """Return a function that calls a coroutine function with a client."""
 

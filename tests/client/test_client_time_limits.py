@@ -59,7 +59,7 @@ def test_waiter_at_the_front_gets_its_free_slot_after_its_time_limit(cluster, co
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_timed_wait_does_not_cancel_a_task_that_was_cancelled_earlier(cluster, kind):
-    """Before Python 3.11.3, `asyncio.timeout` does that, as in redis/redis-py#2633."""
+    """As in redis/redis-py#2633."""
 
     async def work(client):
         asyncio.current_task().cancel()

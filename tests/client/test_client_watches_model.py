@@ -63,7 +63,7 @@ def test_widened_ranges_fit_and_lose_no_key(borders: set[bytes], count_max: int,
 class Reader:
     """A watch, and how far it has come in the list of all changes."""
 
-    def __init__(self, model: "Model") -> None:
+    def __init__(self, model: Model) -> None:
         random, self.model = model.random, model
         self.key, self.is_prefix = random.choice([(key, False) for key in KEYS] + [(b"", True), *product(KEYS, [True])])
         self.previous, initial = random.random() < 0.5, random.random() < 0.3

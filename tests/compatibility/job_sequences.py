@@ -130,7 +130,7 @@ def main(arguments: list[str]) -> int:
         copy_code(options.new, place / "new")
         old = _observe(place / "old", sequences, port, has_network=has_network)
         new = _observe(place / "new", sequences, port, has_network=has_network)
-    compared = zip(seeds, map(_difference, sequences, old, new), strict=True)
+    compared = zip(seeds, map(_difference, sequences, old, new, strict=False), strict=True)
     differences = [(seed, lines) for seed, lines in compared if lines]
     for seed, lines in differences[: options.show]:
         print(f"seed {seed}:", *lines, sep="\n  ")

@@ -40,7 +40,7 @@ def unpack(commit: str, place: Path, *more: str) -> Path:
 
 
 def unpack_data(archive: Path, place: Path) -> None:
-    """Put the recorded data of a release into `place`, owned by this user. `tarfile` has filters only from 3.11.4."""
+    """Put the recorded data of a release into `place`, owned by this user."""
     place.mkdir(exist_ok=True)
     subprocess.run(["tar", "-x", "--no-same-owner"], input=lzma.decompress(archive.read_bytes()), cwd=place, check=True)
 

@@ -48,7 +48,7 @@ def start(app: Cluster, text: str, *, first: str = "") -> Iterator[subprocess.Po
         "-W",
         "ignore::DeprecationWarning",
         str(file),
-    ]  # Python 3.12 warns of a fork with threads.
+    ]  # Python warns of a fork with threads.
     with subprocess.Popen(command, cwd=app.place, env=app.environment, text=True, process_group=0, **pipes) as program:
         try:
             yield program

@@ -24,7 +24,7 @@ from tests.support.manual import ROOT
 from tests.support.measuring import SOAK
 from tests.support.node_logs import shown_on_failure
 
-SUITE, PYTHON = "trixie", "3.13"
+SUITE, PYTHON = "trixie", "3.15"
 CACHE = Path(tempfile.gettempdir()) / "zraft-soak"
 SOURCES = ("pyproject.toml", "README.md", "LICENSE", "config", "scripts", "zraft")
 WAIT_S = 120
@@ -98,8 +98,12 @@ def _base():
             "unshare", "--mount", "debootstrap", "--variant=minbase", "--include=python3-venv", SUITE, draft, *mirror
         )
         _install("chroot", draft, "apt-get", "clean")
+        # Debian's own Python is too old for zraft, and runs only the jobs.
+        place = ("--prefix", draft / "opt/python", "--relocate-prefix", "/opt/python", "--always-copy")
+        _install("micromamba", "create", "--quiet", "--yes", *place, "--channel", "conda-forge", f"python={PYTHON}")
+        (draft / "usr/local/bin/python").symlink_to("/opt/python/bin/python")
 
-    return _cached("base", make)
+    return _cached(f"base-{PYTHON}", make)
 
 
 def _tree(packages):
@@ -111,7 +115,7 @@ def _tree(packages):
         line = f"apt-get update && apt-get install -y --no-install-recommends {' '.join(packages)} && apt-get clean"
         _install("unshare", "--mount", "--pid", "--fork", "--mount-proc", "--root", draft, "sh", "-c", line)
 
-    return _cached(f"tree-{_digest(packages)}", make)
+    return _cached(f"tree-{PYTHON}-{_digest(packages)}", make)
 
 
 def _wheels(clone):
@@ -120,7 +124,7 @@ def _wheels(clone):
     wanted = [*read["build-system"]["requires"], *project["dependencies"], *project["optional-dependencies"]["gateway"]]
     systems = [f"--platform={each}_{platform.machine()}" for each in ("manylinux_2_28", "manylinux2014")]
     download = (sys.executable, "-m", "pip", "download", "--only-binary=:all:", f"--python-version={PYTHON}", *systems)
-    return _cached(f"wheels-{_digest(wanted)}", lambda draft: _install(*download, "--dest", draft, *wanted))
+    return _cached(f"wheels-{PYTHON}-{_digest(wanted)}", lambda draft: _install(*download, "--dest", draft, *wanted))
 
 
 class Box:
@@ -202,8 +206,8 @@ def _remove_cgroup(cgroup):
 @contextmanager
 def box_with(*packages: str) -> Iterator[Box]:
     """Give a box with these packages of Debian; skip the test if there can be none."""
-    if os.geteuid() != 0 or not all(map(shutil.which, ("apt-get", "debootstrap", "unshare", "nsenter"))):
-        pytest.skip("NO ENGINE: it needs root, Debian, and: apt-get install debootstrap")
+    if os.geteuid() != 0 or not all(map(shutil.which, ("apt-get", "debootstrap", "micromamba", "unshare", "nsenter"))):
+        pytest.skip("NO ENGINE: it needs root, Debian, micromamba, and: apt-get install debootstrap")
     tree = _tree(("iproute2", "procps", "tini", *packages))
     with ExitStack() as ending:
         place = Path(ending.enter_context(tempfile.TemporaryDirectory(prefix="zraft-box-")))

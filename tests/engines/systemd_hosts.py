@@ -98,7 +98,7 @@ def three_hosts(job, *packages):
     with box_with("systemd", "systemd-sysv", "systemd-container", "dbus", "sudo", *packages) as box:
         box.add_clone("new")
         box.run(
-            "python3 -m venv /opt/zraft; /opt/zraft/bin/pip install --no-index -f /shared/wheels '/shared/new[gateway]'"
+            "python -m venv /opt/zraft; /opt/zraft/bin/pip install --no-index -f /shared/wheels '/shared/new[gateway]'"
         )
         box.run(
             "ln -s /opt/zraft/bin/zraft /usr/local/bin/; install -d -m 777 /shared/out; ip link add hosts up type bridge"

@@ -14,12 +14,11 @@ BLOCKS = re.findall(
     r"^```console\n(.*?)^```$", (ROOT / "zraft/docs/operate/containers.md").read_text(), re.DOTALL | re.MULTILINE
 )
 BASE_IMAGE = r"""
-mkdir -p /tmp/more/etc /tmp/more/usr/local/bin
+mkdir -p /tmp/more/etc
 cp -r /shared/wheels /tmp/more/
-ln -s /usr/bin/python3 /tmp/more/usr/local/bin/python
 printf '[global]\nno-index = true\nfind-links = /wheels\n' > /tmp/more/etc/pip.conf
 name=$(awk '$1 == "FROM" { print $2; exit }' /shared/new/config/docker/Dockerfile)
-tar -c -C /base . -C /tmp/more ./wheels ./etc/pip.conf ./usr/local/bin/python |
+tar -c -C /base . -C /tmp/more ./wheels ./etc/pip.conf |
   docker import --change 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin' --change 'ENV LANG=C.UTF-8' - "$name"
 """
 CURL = "curl --silent --max-time 10 --write-out ' code=%{http_code}' http://127.0.0.1:2379"
@@ -203,7 +202,7 @@ def test_deployment_of_a_pair_leaves_only_the_project_of_the_new_release(engine)
     for name in "12":
         (release := engine.shared / "app/releases" / name).mkdir(parents=True)
         (release / "compose.yaml").write_text(json.dumps({"services": {"app": service}}))
-    engine.run("cp -r /shared/new /tmp/source; python3 -m venv /opt/zraft")
+    engine.run("cp -r /shared/new /tmp/source; python -m venv /opt/zraft")
     engine.run("/opt/zraft/bin/pip install --no-index --find-links /shared/wheels /tmp/source")
     enter = "cd /shared/app; PATH=$PATH:/opt/zraft/bin\n"
     # One node: the nodes of a real cluster do not share an engine.

@@ -263,7 +263,7 @@ def answers(address: str) -> bool:
     """Return whether a linearizable read succeeds there."""
     try:
         return bool(Json(address).call("kv/range", {"key": b64("ready")}))
-    except (OSError, Refused, ValueError, http.client.HTTPException):
+    except OSError, Refused, ValueError, http.client.HTTPException:
         return False
 
 

@@ -96,7 +96,7 @@ class Site:
         try:
             connection.request("GET", "/")
             return connection.getresponse().read().decode()
-        except (ConnectionError, http.client.HTTPException):
+        except ConnectionError, http.client.HTTPException:
             return None
         finally:
             connection.close()

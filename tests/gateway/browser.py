@@ -67,7 +67,7 @@ class Browser:
         message, _, self._read = self._read.partition(b"\0")
         return json.loads(message)
 
-    def open(self, url: str, **look: Any) -> "Tab":
+    def open(self, url: str, **look: Any) -> Tab:
         """Return a new tab with that page."""
         target = self.ask("Target.createTarget", url="about:blank")["targetId"]
         tab = Tab(self, self.ask("Target.attachToTarget", targetId=target, flatten=True)["sessionId"])

@@ -118,7 +118,7 @@ def is_up(service: Service, node: str) -> bool:
     try:
         with socket.socket(family) as connection:
             connection.connect(address)
-    except (ConnectionRefusedError, ConnectionResetError, FileNotFoundError):
+    except ConnectionRefusedError, ConnectionResetError, FileNotFoundError:
         return False
     return True
 

@@ -51,7 +51,7 @@ class KeyedCluster:
             lambda: all(each and each.leader for each in self.admin.status().values()),
         )
 
-    def start(self, *words: str, log: str) -> "subprocess.Popen[bytes]":
+    def start(self, *words: str, log: str) -> subprocess.Popen[bytes]:
         """Begin a command whose output goes to a file of that name."""
         with (self.place / f"{log}.out").open("wb") as output:
             process = subprocess.Popen(

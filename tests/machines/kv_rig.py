@@ -40,7 +40,7 @@ def random_keys(random: Random) -> tuple[bytes, bytes | None]:
     return min(random.choices(KEYS, k=2)), random.choice([None, b"", b"", random.choice(KEYS), KEYS[-1]])
 
 
-def random_range(random: Random, history: "History") -> Range:
+def random_range(random: Random, history: History) -> Range:
     def recent() -> int:
         return max(1, history.revision - random.randrange(6))
 
@@ -176,7 +176,7 @@ class Log:
         """Send a batch, and return the first byte of each answer."""
         return [answer[0] for answer in self.send(*batch, machine=machine)]
 
-    def restored(self) -> "Log":
+    def restored(self) -> Log:
         """Return another node that has got a snapshot of this one."""
         other = Log(0)
         other.machines.restore(self.machines.snapshot())

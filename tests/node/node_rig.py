@@ -24,9 +24,7 @@ ENDS = ("peer", "client", "events")
 class NodeProcess:
     """A process `zraft node run`, and its output."""
 
-    def __init__(
-        self, rig: "NodeRig", id: str, *options: str, wrapper: tuple[str, ...] = (), **environment: str
-    ) -> None:
+    def __init__(self, rig: NodeRig, id: str, *options: str, wrapper: tuple[str, ...] = (), **environment: str) -> None:
         self.id, self._rig = id, rig
         self.out = rig.place / f"{id}.{next(rig.numbers)}.out"
         self.err = self.out.with_suffix(".err")

@@ -28,7 +28,7 @@ async def fail():
 
 
 async def poll():
-    """Catch the error of a task group first: before Python 3.13, the task then counts as being cancelled."""
+    """Catch the error of a task group first, which must not count as a cancellation of the task."""
     try:
         async with asyncio.TaskGroup() as group:
             group.create_task(fail())

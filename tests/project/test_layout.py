@@ -149,7 +149,7 @@ def is_socket_kind_or_context(call: ast.Call, aliases: dict[str, str]) -> bool:
 
 
 def guard_stands_alone(modules: list[Module]) -> Iterator[str]:
-    """Guard and keeper load the standard library, `system` and themselves; what is heavier is loaded inside a function."""
+    """Guard and keeper load the standard library, `system` and themselves; what is heavier is imported lazily."""
     for module in modules:
         if not is_in(module.name, GUARD) or module.name == LOADED_LATE:
             continue
@@ -164,7 +164,7 @@ def guard_stands_alone(modules: list[Module]) -> Iterator[str]:
 
 def at_once(body: list[ast.stmt]) -> list[ast.stmt]:
     """Return the imports that are carried out when a module is loaded."""
-    return [node for node in body if isinstance(node, ast.Import | ast.ImportFrom)]
+    return [node for node in body if isinstance(node, ast.Import | ast.ImportFrom) and not node.is_lazy]
 
 
 # -- banned calls ------------------------------------------------------------------------------------------------------

@@ -5,7 +5,6 @@ docstring is a quotation. If zraft implements a rule in another way than the pap
 """
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 import msgspec
 import pytest
@@ -36,7 +35,6 @@ HEARTBEAT_MS = 100
 TIMEOUT_LOWER_MS, TIMEOUT_UPPER_MS = 500, 1_000
 """What `Settings` has; every election timeout lies between."""
 NOWHERE = Endpoints("", "", "")
-M = TypeVar("M", bound=Message)
 
 
 # -- a cluster, and how to talk to it ----------------------------------------------------------------------------------
@@ -82,7 +80,7 @@ def reply(rig: Rig, source: str, target: str, message: Message) -> list[Message]
     return [packet.message for packet in rig.network if packet[:2] == (target, source)]
 
 
-def sent(rig: Rig, kind: type[M], *, source: str = "", target: str = "") -> list[M]:
+def sent[M: Message](rig: Rig, kind: type[M], *, source: str = "", target: str = "") -> list[M]:
     """Return the messages of a kind that are in flight."""
     return [
         packet.message

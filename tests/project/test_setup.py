@@ -83,7 +83,7 @@ def project(tmp_path: Path) -> Project:
 def test_old_python_is_named_and_makes_no_environment(project: Project) -> None:
     old = write_script(project.path / "python3", '[ "$1" = -V ] && echo Python 3.9.6')
     project.set_up(code=2, PYTHON=str(old))
-    assert "3.11" in project.said and "3.9.6" in project.said
+    assert "3.15" in project.said and "3.9.6" in project.said
     assert not (project.path / ".venv").exists()
 
 

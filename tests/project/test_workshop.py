@@ -21,7 +21,7 @@ from tests.support.shares import CORE_FILES, SHARES, share_of
 from zraft import __version__
 
 CALLED = """
-    scripts/check scripts/setup .ci/newcomer scripts/faults/system-calls scripts/faults/planted-bugs .ci/versions .ci/i386 .ci/conda
+    scripts/check scripts/setup .ci/newcomer scripts/faults/system-calls scripts/faults/planted-bugs .ci/versions .ci/conda
     .venv-ci/bin/python .venv-ci/bin/zraft .venv-ci/compose/bin/docker-compose bin/micromamba bin/apt-get
     bin/nginx bin/ip bin/nft bin/dnsmasq bin/unshare bin/strace bin/tcpdump bin/chromium bin/promtool bin/openssl bin/zsh
     bin/fish bin/etcd bin/etcdctl bin/systemd-analyze bin/redis-server bin/dhcpcd bin/curl bin/bindfs bin/gcc bin/rq
@@ -104,7 +104,7 @@ def test_core_and_shares_together_run_the_other_parts_of_all(ci):
         return {call for call in calls if "pytest" not in call and call[0] != "scripts/setup"}
 
     pieces = ci("lint", "quick", "core")[1] + [call for share in SHARES for call in ci("share", share)[1]]
-    assert others(pieces) == others(ci("all")[1]) >= {(".ci/conda",), (".ci/i386",)}
+    assert others(pieces) == others(ci("all")[1]) >= {(".ci/conda",), (".ci/versions",)}
 
 
 def test_commit_chooses_the_share_that_follows_the_core(ci):
@@ -173,7 +173,7 @@ def test_ci_ends_at_a_lint_error_before_any_test(ci):
     assert ci(failing="scripts/check") == (7, [("scripts/check",)])
 
 
-@pytest.mark.parametrize(("failing", "code"), [("", 0), (".ci/versions", 7), (".ci/i386", 7)])
+@pytest.mark.parametrize(("failing", "code"), [("", 0), (".ci/versions", 7)])
 def test_ci_fails_with_a_step_in_the_background(ci, failing, code):
     assert ci("checks", "long", failing=failing)[0] == code
 

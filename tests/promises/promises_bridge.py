@@ -214,7 +214,7 @@ def _port(machine: Machine) -> str:
 def _network_of(pid: int) -> str | None:
     try:
         return os.readlink(f"/proc/{pid}/ns/net")
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return None
 
 

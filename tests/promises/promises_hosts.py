@@ -56,7 +56,7 @@ class Host:
         self._variables: dict[str, str] | None = None if before else {}
         """What ``env`` adds among the words `before`; None if they also do what only a new process can show."""
 
-    def under(self, *words: str | Path) -> "Host":
+    def under(self, *words: str | Path) -> Host:
         """Return this host with more words before each command, such as ``prlimit --nofile=64``."""
         if not words:
             return self
@@ -73,7 +73,7 @@ class Host:
         self._variables = {}
         self._ending.callback(self._resident.close)
 
-    def failing(self, injection: str, also: str = "") -> "Host":
+    def failing(self, injection: str, also: str = "") -> Host:
         """Return this host with a system call that fails, as strace writes it. The file ``calls`` gets it, and `also`."""
         traced = f"{injection.partition(':')[0]},{also}".rstrip(",")
         return self.under("strace", "-f", "--seccomp-bpf", "-ocalls", f"--trace={traced}", f"--inject={injection}")

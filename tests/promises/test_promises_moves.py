@@ -32,7 +32,7 @@ def puts(file: str, name: str) -> Iterator[str | None]:
             time.sleep(0.005)  # Leaves the processor to the nodes.
             try:
                 client.kv.put(f"{name}/{number}", b"kept")
-            except (OutcomeUnknown, Unavailable):
+            except OutcomeUnknown, Unavailable:
                 yield None
             else:
                 yield f"{name}/{number}"

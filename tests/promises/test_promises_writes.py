@@ -42,7 +42,7 @@ class Record:
         """Return whether `count` keys are acknowledged."""
         return len(self.acknowledged) >= count
 
-    def settle(self, key: str, future: "Future[int]") -> None:
+    def settle(self, key: str, future: Future[int]) -> None:
         """Record the outcome of the put of `key`."""
         error = future.exception()
         if error is None:
@@ -76,7 +76,7 @@ class Async:
         key = f"{self._name}/{self.count:06}"
         self._client.kv.submit_put(key, value_of(key)).add_done_callback(partial(self._settle, key))
 
-    def _settle(self, key: str, future: "Future[int]") -> None:
+    def _settle(self, key: str, future: Future[int]) -> None:
         self._record.settle(key, future)
         self._slots.release()
 

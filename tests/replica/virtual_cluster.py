@@ -50,7 +50,7 @@ CLIENT = b"client"
 class Watched(Machines):
     """The replicated state; records what it applies."""
 
-    def __init__(self, node: "VirtualNode") -> None:
+    def __init__(self, node: VirtualNode) -> None:
         options = node.cluster.options.get(node.id, {})
         self.store = KeyValueStore(**options.get("limits", {}))
         machines = {"kv": self.store, **node.cluster.mount()}
@@ -69,7 +69,7 @@ PROGRAMS = {"leader": Program(("/leader",)), "follower": Program(("/follower",),
 class VirtualNode:
     """One node, up or down. Its disk is kept while it is down."""
 
-    def __init__(self, cluster: "VirtualCluster", id: NodeId) -> None:
+    def __init__(self, cluster: VirtualCluster, id: NodeId) -> None:
         self.cluster, self.id = cluster, id
         self.fs = CrashFS()
         self.boot_id = 0
@@ -296,7 +296,7 @@ class VirtualCluster:
     def running(self) -> list[VirtualNode]:
         return [node for node in self.nodes.values() if node.up and not node.paused]
 
-    def start(self) -> "VirtualCluster":
+    def start(self) -> VirtualCluster:
         for node in self.nodes.values():
             node.start()
         return self

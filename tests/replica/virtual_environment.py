@@ -1,7 +1,5 @@
 """The environment of a virtual node: a clock, links and a disk that tests control."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 

@@ -32,7 +32,7 @@ class Point(NamedTuple):
 @dataclasses.dataclass
 class Tree:
     label: str
-    children: list["Tree"] = dataclasses.field(default_factory=list)
+    children: list[Tree] = dataclasses.field(default_factory=list)
 
 
 class Overdrawn(Exception):

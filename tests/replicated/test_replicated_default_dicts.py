@@ -16,7 +16,7 @@ from zraft.testing import StateChanged
 @dataclasses.dataclass
 class User:
     visits: dict[str, int] = dataclasses.field(default_factory=lambda: defaultdict(int))
-    friend: "User | None" = None
+    friend: User | None = None
 
 
 @dataclasses.dataclass

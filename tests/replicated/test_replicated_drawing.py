@@ -5,7 +5,7 @@ import enum
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from random import Random
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NewType, TypedDict
 from uuid import UUID
 
 import msgspec
@@ -15,8 +15,6 @@ from msgspec.inspect import type_info
 
 from zraft.simulation.own.values import SMALL_MAX, Values
 
-Item = TypeVar("Item")
-
 
 class Colour(enum.IntEnum):
     RED = 1
@@ -24,15 +22,15 @@ class Colour(enum.IntEnum):
 
 
 class Tree(msgspec.Struct, tag=True, rename="camel"):
-    left_tree: "Tree | None"
-    right_trees: "list[Tree]"
+    left_tree: Tree | None
+    right_trees: list[Tree]
 
 
 class Leaf(msgspec.Struct, tag=True, kw_only=True):
     colour: Colour
 
 
-class Box(msgspec.Struct, Generic[Item], array_like=True):
+class Box[Item](msgspec.Struct, array_like=True):
     item: Item
 
 

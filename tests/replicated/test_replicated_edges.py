@@ -32,7 +32,7 @@ encode = msgspec.msgpack.encode
 
 
 class Chain(NamedTuple):
-    rest: "Chain | None"
+    rest: Chain | None
 
 
 @dataclass

@@ -218,7 +218,7 @@ def test_field_of_a_model_may_default_to_none_under_any_hint():
 def test_stored_model_gains_the_defaults_that_validation_gives_a_new_model():
     class Item(pydantic.BaseModel, validate_default=True, str_to_lower=True, frozen=True):
         name: str
-        parent: "Item | None" = None
+        parent: Item | None = None
         ttl: timedelta = "PT5S"
         zone: str = "EU"
         label: str = pydantic.Field("RAW", validate_default=False)

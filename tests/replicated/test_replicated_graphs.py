@@ -23,12 +23,12 @@ from zraft.raft.types import Schema
 @dataclasses.dataclass(repr=False)
 class Commit:
     number: int
-    parents: "list[Commit]"
+    parents: list[Commit]
 
 
 class Pair(NamedTuple):
     number: int
-    parents: "tuple[Pair, ...]"
+    parents: tuple[Pair, ...]
 
 
 def history(count=80, kind=Commit):

@@ -14,7 +14,7 @@ from decimal import Decimal
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from pathlib import Path
 from random import Random
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal, TypeAliasType, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -22,7 +22,6 @@ import attrs
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType
 
 import zraft
 from tests.replicated.changing import Changing
@@ -208,9 +207,7 @@ def test_refused_argument_is_named_with_the_fix(hint, given, words):
         call(holding(hint), "echo", given)
 
 
-def endless_alias():
-    """Return what ``type Tree = list[Tree]`` makes from Python 3.12 on."""
-    return type("TypeAliasType", (), {"__value__": property(lambda self: list[self]), "__repr__": lambda _: "Tree"})()
+type Tree = list[Tree]
 
 
 @pytest.mark.parametrize(
@@ -227,7 +224,7 @@ def endless_alias():
         ),
         (dataclasses.make_dataclass("A", [("b", dataclasses.InitVar[int])]), "Holder.held.b: .*make it a field"),
         (pydantic.BaseModel, "Holder.held: .*name your model"),
-        (endless_alias(), "Holder.held: .*Tree contains itself"),
+        (Tree, "Holder.held: .*Tree contains itself"),
         (pydantic.create_model("A", b=(pydantic.ByteSize, ...)), "Holder.held.b: .*ByteSize cannot be stored"),
     ],
 )

@@ -85,12 +85,12 @@ class Board:
 
 @dataclasses.dataclass
 class Link:
-    next: "Link | None" = None
-    queue: "deque[Link]" = dataclasses.field(default_factory=deque)
+    next: Link | None = None
+    queue: deque[Link] = dataclasses.field(default_factory=deque)
 
 
 @dataclasses.dataclass
-class Box(Generic[T]):
+class Box(Generic[T]):  # noqa: UP046 - as users may still write it
     items: deque[T]
 
 

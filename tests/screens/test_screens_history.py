@@ -105,7 +105,9 @@ def test_leaders(transcript, monkeypatch):
         event("n1", 45, "role", 6, prev_role="leader", reason="quorum_lost", slow="was starved of CPU for 2 s"),
     ]
     periods = leader_periods(recorded, events)
-    lines = [line for row in map(leaders._Row, periods, [*periods[1:], None]) for line in leaders._lines(row)]
+    lines = [
+        line for row in map(leaders._Row, periods, [*periods[1:], None], strict=False) for line in leaders._lines(row)
+    ]
     situation = "A new job, a kill, a crash of the job, a stop, a lost host, and a quorum loss that lasts"
     transcript("leaders", situation, "zraft leaders", table(leaders._COLUMNS, lines))
 

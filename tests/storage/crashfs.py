@@ -91,11 +91,11 @@ class CrashFS(Disk):
         if self.points == self.crash_at:
             raise Ended
 
-    def after_power_loss(self, kind: str, seed: int = 0) -> "CrashFS":
+    def after_power_loss(self, kind: str, seed: int = 0) -> CrashFS:
         drawn = random.Random(seed)
         return super().after_power_loss(
             kind, drawn, keeps_sizes=kind in ("keep_sectors", "torn") and drawn.random() < 0.5
         )
 
-    def _blank(self) -> "CrashFS":
+    def _blank(self) -> CrashFS:
         return CrashFS()

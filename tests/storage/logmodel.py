@@ -33,7 +33,7 @@ class State(msgspec.Struct, frozen=True):
         """The last known entry."""
         return max(self.entries[-1].id if self.entries else EntryId(0, 0), self.lost)
 
-    def after(self, *writes: Write) -> "State":
+    def after(self, *writes: Write) -> State:
         """Return the state once `writes` are durable."""
         entries, hard_state = list(self.entries), self.hard_state
         for write in writes:

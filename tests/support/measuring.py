@@ -1,7 +1,6 @@
 """The size of tests that measure, and their figures."""
 
 import os
-from typing import TypeVar
 
 SOAK = os.environ.get("ZRAFT_SOAK") == "1"
 """Whether tests run at full size, instead of the size for continuous integration."""
@@ -11,10 +10,8 @@ LIMIT_S = 1_200 if SOAK else 240
 LOAD_PAUSE_S = 0 if SOAK else 0.02
 """The pause between two writes of a background load. Without it, the load takes a core from the other tests."""
 
-Size = TypeVar("Size")
 
-
-def size(ci: Size, full: Size) -> Size:
+def size[Size](ci: Size, full: Size) -> Size:
     """Return the size for this run."""
     return full if SOAK else ci
 

@@ -9,7 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import zmq
 
@@ -129,11 +129,10 @@ class NodeSockets(ABC):
             self._clients.send_multipart([client, *self._codec.encode(self.reply(request))])
 
 
-AnyNode = TypeVar("AnyNode", bound=NodeSockets)
-
-
 @contextmanager
-def starting(make: Callable[[Config, str], AnyNode], config: Config) -> Iterator[Callable[[str], AnyNode]]:
+def starting[AnyNode: NodeSockets](
+    make: Callable[[Config, str], AnyNode], config: Config
+) -> Iterator[Callable[[str], AnyNode]]:
     """Yield a function that starts a node by its name; close all nodes that still run at the end."""
     nodes: list[AnyNode] = []
 

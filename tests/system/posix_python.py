@@ -15,7 +15,7 @@ import sys
 import types
 
 NOT_POSIX = {
-    "os": "eventfd* EFD_* pidfd_* PIDFD_* P_PIDFD memfd_create MFD_* timerfd_* TFD_* pipe2 waitid fdatasync preadv pwritev"
+    "os": "eventfd* EFD_* pidfd_* PIDFD_* P_PIDFD memfd_create MFD_* timerfd_* TFD_* pipe2 fdatasync preadv pwritev"
     " RWF_* posix_fallocate posix_fadvise sched_*affinity getrandom splice copy_file_range *xattr setns unshare"
     " getresuid setresuid O_PATH O_TMPFILE O_DIRECT O_NOATIME",
     "select": "epoll EPOLL* POLLRDHUP",

@@ -93,7 +93,7 @@ class Station:
 
         return eventually(f"{what}; refused so far: {self.rejected[-5:]}", turned, PATIENCE_S, pause_s=0)
 
-    def until_reached(self, other: "Station", message: Message) -> None:
+    def until_reached(self, other: Station, message: Message) -> None:
         """Send `message` to the other node again and again until it arrives, because connecting takes a moment."""
         source = self.me.id
 

@@ -4,14 +4,10 @@ The highest token of NAME is the value of the key ``fence/NAME``, in decimal dig
 So if two tokens are shown at the same time, the lower one is refused, no matter which nodes are asked.
 """
 
-from typing import TYPE_CHECKING
-
 from zraft.errors import InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
 from zraft.system.clock import monotonic
 from zraft.text import one_line
-
-if TYPE_CHECKING:
-    from zraft.client.client import Client
+lazy from zraft.client.client import Client
 
 PREFIX = "fence/"
 TOKEN_MAX = (1 << 63) - 1
@@ -28,7 +24,7 @@ class Fenced(ZraftError):
         self.highest = highest
 
 
-def show_token(client: "Client", name: str, token: int) -> None:
+def show_token(client: Client, name: str, token: int) -> None:
     """Record `token` as the highest fencing token of `name`, so that lower tokens are refused from now on.
 
     Raises
@@ -53,7 +49,7 @@ def show_token(client: "Client", name: str, token: int) -> None:
             expected = None if entry is None else entry.mod_revision
             if client.kv.compare_and_set(key, expected, b"%d" % token) is not None:
                 return
-        except (OutcomeUnknown, SessionExpired):
+        except OutcomeUnknown, SessionExpired:
             continue  # Read the key again to see whether it was changed.
     raise Unavailable(
         f"{one_line(name)}: the token could not be shown in time; nothing was run; is a majority up? zraft status"

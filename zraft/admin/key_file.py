@@ -195,7 +195,7 @@ def _register(client: Client, wanted: Create, path: Path, text: str, *, replaces
         raise OutcomeUnknown(
             f"{path} is written, but the cluster has not confirmed its key in time; repeat the command with --keep"
         ) from error
-    except (ConfigError, InvalidRequest, Unavailable, AccessDenied):
+    except ConfigError, InvalidRequest, Unavailable, AccessDenied:
         if earlier is None:
             private_file(path).unlink()
         else:
@@ -209,7 +209,7 @@ def _create_empty(path: Path) -> None:
         os.close(os.open(private_file(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
     except FileExistsError:
         raise ConfigError(f"{path} exists; name another file with --output") from None
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         raise ConfigError(f"{path}: there is no directory {path.parent}; make it") from None
     except OSError as error:
         raise ConfigError(f"{path}: cannot be written: {why_unwritable(error)}") from error

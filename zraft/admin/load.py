@@ -132,7 +132,7 @@ class _Run:
         future = self._kv.submit_put(key, self._value) if puts else self._kv.submit_get(key)
         future.add_done_callback(lambda future: self._answered(future, began))
 
-    def _answered(self, future: "Future[int] | Future[bytes | None]", began: float) -> None:
+    def _answered(self, future: Future[int] | Future[bytes | None], began: float) -> None:
         """Record the latency of a request, and send the next one in its place unless the run is over."""
         now = time.perf_counter()
         self._took_s.append(now - began)

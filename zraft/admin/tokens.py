@@ -62,7 +62,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
     @classmethod
     def of(
         cls, config: Config, pair: KeyPair, cluster_keys: Iterable[str], nodes: Mapping[NodeId, str], ends_ms: int
-    ) -> "Token":
+    ) -> Token:
         """Build the join token for a key pair that is registered in the cluster."""
         publics = tuple(map(as_bytes, cluster_keys))
         return cls(config.cluster.name, config.cluster_id, as_bytes(pair.secret), publics, {**nodes}, ends_ms // 1_000)

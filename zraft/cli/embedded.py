@@ -86,9 +86,8 @@ def _spec(name: str, place: str | list[str]) -> ModuleSpec:
         namespace.submodule_search_locations = place
         return namespace
     # Python finds no loader for a file with an unusual suffix, so such a file is loaded as source.
-    spec = spec_from_file_location(name, place) or spec_from_file_location(
-        name, place, loader=SourceFileLoader(name, place)
-    )
+    loader: Any = SourceFileLoader(name, place)
+    spec = spec_from_file_location(name, place) or spec_from_file_location(name, place, loader=loader)
     assert spec is not None, "a spec with a loader always exists"
     return spec
 

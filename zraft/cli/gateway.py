@@ -153,7 +153,7 @@ def _own_config(config_file: Path | None) -> Config:
     return config
 
 
-def _awaited_at(listener: socket.socket, settings: "Settings", config_file: Path | None) -> Config | None:
+def _awaited_at(listener: socket.socket, settings: Settings, config_file: Path | None) -> Config | None:
     """Wait for the configuration and the cluster; return None if a signal ends the command first.
 
     Meanwhile, clients are told what the gateway waits for.

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 import typer
@@ -145,7 +145,7 @@ def _open_source(target: str, config_file: Path | None, timeout_s: float) -> _So
     try:
         config = find_config(config_file)
         (node,) = chosen(config, [target if Path(target).is_dir() else resolve_role(config, target)])
-    except (ConfigError, Unavailable):
+    except ConfigError, Unavailable:
         if Path(target).is_dir():
             return _directory_source(Path(target), config_file)
         raise
@@ -226,8 +226,6 @@ def _directory_source(directory: Path, config_file: Path | None) -> _Source:
 
 # -- data directories --------------------------------------------------------------------------------------------------
 
-Found = TypeVar("Found")
-
 
 def _check_exists(directory: Path, advice: str) -> None:
     with failures.as_storage_error("read", str(directory)):
@@ -236,7 +234,7 @@ def _check_exists(directory: Path, advice: str) -> None:
 
 
 @failures.advice_for_command()
-def read_directory(directory: Path, read: Callable[[FileSystem], Found]) -> Found:
+def read_directory[Found](directory: Path, read: Callable[[FileSystem], Found]) -> Found:
     """Return what `read` returns for a data directory; print a note if its node runs.
 
     While the node writes to the directory, it may look damaged. So `read` is repeated when it fails, up to
@@ -298,7 +296,7 @@ def lock_holder(directory: Path) -> int | None:
         holds = procfs.holds_lock(pid, inode)
         # `holds` is None if the system cannot tell. It is then enough that the process exists.
         return pid if holds or (holds is None and pid > 0 and family.exists(pid)) else None
-    except (OSError, ValueError, OverflowError):
+    except OSError, ValueError, OverflowError:
         return None
 
 

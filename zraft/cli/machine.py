@@ -111,7 +111,7 @@ def _json_value(name: str, text: str) -> str:
     """Return JSON unchanged, and plain text in quotes. Broken JSON must not pass as text."""
     try:
         msgspec.json.decode(text, type=msgspec.Raw)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         if text.lstrip().startswith(("{", "[", '"')):
             advice = f"""text that begins like JSON needs double quotes, as in {name}='"[a]"'"""
             raise ConfigError(one_line(f"{name}: not JSON; {advice}")) from None

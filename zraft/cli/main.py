@@ -15,6 +15,8 @@ from typing import TextIO
 from zraft.cli.common import streams
 from zraft.errors import ZraftError
 from zraft.named_files import WholeOutput
+lazy from zraft.cli import commands, node_line, node_process
+lazy from zraft.cli.common import requirements
 
 __all__ = ["run"]
 
@@ -89,18 +91,11 @@ def _run_reporting_errors(arguments: list[str], output: WholeOutput) -> int:
 
 def _run_command(arguments: list[str]) -> int:
     """Import the command and run it. Ctrl-C during an import prints no traceback here."""
-    from zraft.cli import node_line  # noqa: PLC0415
-    from zraft.cli.common import requirements  # noqa: PLC0415
-
     requirements.check_python()
     # A plain `zraft node run` takes a shortcut, so that the node starts without importing typer.
     if (options := node_line.options_of(arguments)) is not None:
-        from zraft.cli import node_process  # noqa: PLC0415
-
         requirements.check_libzmq()
         return node_process.run(**options)
-    from zraft.cli import commands  # noqa: PLC0415
-
     return commands.run(arguments)
 
 

@@ -34,6 +34,7 @@ from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.supervisor.control import listens
 from zraft.text import ascii_json, wants_colour
 from zraft.wire.requests import Member, Members, Status
+lazy from zraft.discovery import members, resolver
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
 
@@ -349,8 +350,6 @@ def endpoints_of(
 
 def _found_endpoints(config: Config, node: NodeId, given: Sequence[str | None]) -> Endpoints:
     """Return the endpoints of a node found by DNS; raise InvalidRequest unless it answers there, or is a member."""
-    from zraft.discovery import members, resolver  # noqa: PLC0415 - most clusters list their nodes
-
     if any(given):
         raise ConfigError(f"{node} is found by {config.source}; leave out --peer, --client and --events")
     sightings = filter(None, resolver.resolver_of(config).recent().answers.values())

@@ -23,6 +23,7 @@ from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorage
 from zraft.files import never_recreate
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.system.parent import die_with_parent
+lazy from zraft.node import identical
 
 
 def run(
@@ -67,8 +68,6 @@ def run(
         del os.environ["LOGURU_AUTOINIT"]  # A job that inherited it would lose its own log.
     replica_directory = None  # Only for a replica that DNS finds.
     if node is None:
-        from zraft.node import identical  # noqa: PLC0415 - most clusters list their nodes
-
         replica_directory = identical.take_directory(settings)
         node = replica_directory.identity.node
     # A supervisor logs the warnings once for all of its nodes.

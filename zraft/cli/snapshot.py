@@ -51,6 +51,7 @@ from zraft.storage.write_queue import Draft
 from zraft.text import ascii_json
 from zraft.wire.requests import BackupPiece
 from zraft.wire.sides import main_side
+lazy from zraft.node.volume import restoring
 
 app = typer.Typer(help="Back up a cluster, and restore it.", add_completion=False, no_args_is_help=True)
 
@@ -213,8 +214,6 @@ def restore(
             _ask_members(config, place)
             start_command = f"zraft cluster up --config {config_file}"
             if config.discovery.dns is not None:
-                from zraft.node.volume import restoring  # noqa: PLC0415 - loads what only nodes need
-
                 config = stack.enter_context(restoring(config, place))
                 start_command = "zraft node run, in each replica"
         elif directory is not None:

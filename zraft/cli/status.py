@@ -41,6 +41,7 @@ from zraft.wire.fitness import rank_of, rank_word, why_not_fit
 from zraft.wire.generations import ORIGINAL
 from zraft.wire.names import present
 from zraft.wire.requests import Status
+lazy from zraft.cli.status_watch import watch
 
 app = typer.Typer(add_completion=False)
 
@@ -128,8 +129,6 @@ def status(
             raise ConfigError("--watch is about the whole cluster, and takes no NODE; a command goes after --")
         if wide or check or strict or log is not None:
             raise ConfigError("--watch does not go with --wide, --check, --strict or --log; leave those out")
-        from zraft.cli.status_watch import watch  # noqa: PLC0415 - it would slow down each plain status
-
         raise typer.Exit(watch(config_file, command, timeout, as_json=json))
     node = _named_node(node, command)
     if check and node is not None:

@@ -10,10 +10,8 @@ two ways, which look the same to the caller:
 ``submitting(method)`` is the ``submit_`` variant of a method, which returns a future.
 """
 
-from typing import Generic
-
 from zraft.client.calls.awaiting import awaited, threaded
-from zraft.client.calls.operations import Part, submitting
+from zraft.client.calls.operations import submitting
 from zraft.client.catalog import Brokers, CatalogClient, Partitions, Producers, Topics
 from zraft.client.escort import EscortClient
 from zraft.client.history import HistoryClient
@@ -24,7 +22,7 @@ from zraft.client.observe.event_log import Records
 from zraft.errors import Unavailable
 
 
-class _AsyncPart(Generic[Part]):
+class _AsyncPart[Part]:
     """The base of the wrappers. `awaited` and `threaded` find the blocking object in `_part`."""
 
     def __init__(self, part: Part) -> None:

@@ -16,13 +16,12 @@ from concurrent.futures import Future
 from contextlib import aclosing
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, cast
+from typing import Any, Self, cast
 
 from zraft.client.calls.arguments import checked
 from zraft.client.calls.awaiting import awaited, call, perform, start_before_writes, wait_at_most
 from zraft.client.calls.mailbox import Mailbox
-from zraft.client.calls.operations import Result
-from zraft.client.client import Client, Machine
+from zraft.client.client import Client
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end, logging_failed_release
 from zraft.client.locks import Election, Lock
@@ -40,16 +39,15 @@ from zraft.machines.kv.commands import Change, KeyValue
 from zraft.raft.types import NodeId
 from zraft.system.host import this_process
 from zraft.wire.requests import Header, Status
-
-if TYPE_CHECKING:  # Most programs need none of these, and start faster without them.
-    from zraft.client.async_parts import (
-        AsyncCatalogClient,
-        AsyncEscortClient,
-        AsyncHistoryClient,
-        AsyncKeysClient,
-        AsyncLeaseClient,
-        AsyncMembersClient,
-    )
+lazy from zraft.client.async_parts import (
+    AsyncCatalogClient,
+    AsyncEscortClient,
+    AsyncHistoryClient,
+    AsyncKeysClient,
+    AsyncLeaseClient,
+    AsyncMembersClient,
+)
+lazy from zraft.machines.replicated.base import Replicated
 
 
 class AsyncClient:
@@ -72,45 +70,33 @@ class AsyncClient:
         """The key-value store."""
 
     @functools.cached_property
-    def history(self) -> "AsyncHistoryClient":
+    def history(self) -> AsyncHistoryClient:
         """The API for past elections, leaders and events."""
-        from zraft.client.async_parts import AsyncHistoryClient  # noqa: PLC0415
-
         return AsyncHistoryClient(self._part.history)
 
     @functools.cached_property
-    def catalog(self) -> "AsyncCatalogClient":
+    def catalog(self) -> AsyncCatalogClient:
         """The API of the catalog: brokers, topics, partitions and producers."""
-        from zraft.client.async_parts import AsyncCatalogClient  # noqa: PLC0415
-
         return AsyncCatalogClient(self._part.catalog)
 
     @functools.cached_property
-    def escort(self) -> "AsyncEscortClient":
+    def escort(self) -> AsyncEscortClient:
         """The API of the escort, a demo that moves the nodes in formation on a plane."""
-        from zraft.client.async_parts import AsyncEscortClient  # noqa: PLC0415
-
         return AsyncEscortClient(self._part.escort)
 
     @functools.cached_property
-    def keys(self) -> "AsyncKeysClient":
+    def keys(self) -> AsyncKeysClient:
         """The keys of the clients of an encrypted cluster."""
-        from zraft.client.async_parts import AsyncKeysClient  # noqa: PLC0415
-
         return AsyncKeysClient(self._part.keys)
 
     @functools.cached_property
-    def members(self) -> "AsyncMembersClient":
+    def members(self) -> AsyncMembersClient:
         """The members of the cluster."""
-        from zraft.client.async_parts import AsyncMembersClient  # noqa: PLC0415
-
         return AsyncMembersClient(self._part.members)
 
     @functools.cached_property
-    def leases(self) -> "AsyncLeaseClient":
+    def leases(self) -> AsyncLeaseClient:
         """The leases of the key-value store; `lease` is all that most programs need."""
-        from zraft.client.async_parts import AsyncLeaseClient  # noqa: PLC0415
-
         return AsyncLeaseClient(self._part.leases)
 
     @property
@@ -132,7 +118,7 @@ class AsyncClient:
     query = awaited(Client.query)
     locks = awaited(Client.locks)
 
-    def machine(self, kind: type[Machine], name: str | None = None) -> type[Machine]:
+    def machine[Machine: Replicated](self, kind: type[Machine], name: str | None = None) -> type[Machine]:
         """Return an object with the commands and queries of a `Replicated` class, to be awaited; see `Client.machine`.
 
         For a type checker it is a ``type[Jobs]``, while that of `Client` is a ``Jobs``.
@@ -140,7 +126,7 @@ class AsyncClient:
         target = target_of(self._part._caller, kind, name, self._part._mounted)
         return cast(type[Machine], Proxy(target, _AwaitedMethod))
 
-    def watch_query(self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes) -> "AsyncQueryWatch[Any]":
+    def watch_query(self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes) -> AsyncQueryWatch[Any]:
         """Return the answers to `query` as they change, for ``async for`` or to wait for."""
         return AsyncQueryWatch(self._part._caller, *checked(machine, query, read, "query"))
 
@@ -156,15 +142,15 @@ class AsyncClient:
         """Start and end hooks on role changes again."""
         await asyncio.to_thread(self._part.resume_hooks)
 
-    def lease(self, ttl_s: float = 10.0) -> "AsyncLease":
+    def lease(self, ttl_s: float = 10.0) -> AsyncLease:
         """Return a lease that is kept alive; use it with ``async with``, or ``await`` it and revoke it later."""
         return AsyncLease(self._part, ttl_s)
 
-    def lock(self, name: str | bytes, ttl_s: float = 10.0, *, wait_s: float | None = None) -> "AsyncLock":
+    def lock(self, name: str | bytes, ttl_s: float = 10.0, *, wait_s: float | None = None) -> AsyncLock:
         """Return a lock that one program holds at a time; ``async with`` waits for the lock."""
         return AsyncLock(self._part.lock(name, ttl_s, wait_s=wait_s))
 
-    def election(self, name: str | bytes, ttl_s: float = 10.0) -> "AsyncElection":
+    def election(self, name: str | bytes, ttl_s: float = 10.0) -> AsyncElection:
         """Return an election among programs: one of them leads at a time."""
         return AsyncElection(self._part.election(name, ttl_s))
 
@@ -253,7 +239,7 @@ class AsyncKeyValueClient:
         deletes: bool = True,
         backlog: Backlog | None = None,
         stale: bool = False,
-    ) -> "AsyncWatch":
+    ) -> AsyncWatch:
         """Return an iterator for ``async for`` over the changes of `key`, or of all keys that begin with `prefix`.
 
         The call does not block, and errors appear at the first ``await``. Without `start_revision`, the watch starts as
@@ -434,7 +420,7 @@ def _close_started(starting: asyncio.Task[Watch] | Future[Watch]) -> None:
         starting.result().close()
 
 
-class AsyncQueryWatch(Following[Result]):
+class AsyncQueryWatch[Result](Following[Result]):
     """The answers to a query, for ``async for``; `QueryWatch` describes them."""
 
     async def __aiter__(self) -> AsyncIterator[Result]:
@@ -578,7 +564,7 @@ class AsyncElection(_AsyncCandidate):
             async for entry, _ in leaders:
                 yield None if entry is None else entry.value
 
-    async def leaders(self) -> AsyncGenerator[tuple[KeyValue | None, int], None]:
+    async def leaders(self) -> AsyncGenerator[tuple[KeyValue | None, int]]:
         """Yield the leader's whole entry and the revision at which it led, now and after each change."""
         entry, revision = await call(self._part.first)
         yield entry, revision

@@ -5,7 +5,7 @@ one before is answered. The timeout then limits each window instead of the whole
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
@@ -20,7 +20,6 @@ WINDOW_BYTES_MAX = 2 << 20
 """The maximum payload size of a window. A single write may be larger."""
 RANGE_COUNT_MIN = 128
 """Fewer adjacent keys are deleted by name, because each range takes a round trip of its own."""
-_Part = TypeVar("_Part")
 
 
 class KeyWrite(NamedTuple):
@@ -146,9 +145,9 @@ def _read_delete_revision(result: bytes) -> int:
     return commands.decode_deleted(result).revision
 
 
-def _windows(parts: Iterable[_Part], size_of: Callable[[_Part], int]) -> Iterator[list[_Part]]:
+def _windows[Part](parts: Iterable[Part], size_of: Callable[[Part], int]) -> Iterator[list[Part]]:
     """Split writes or entries into windows within both limits."""
-    window: list[_Part] = []
+    window: list[Part] = []
     size = 0
     for part in parts:
         length = size_of(part)

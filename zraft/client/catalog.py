@@ -7,7 +7,7 @@ that call and waits, so the user gets an ``X`` where the annotation says ``Call[
 
 import re
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, TypedDict, TypeVar, Unpack
+from typing import Any, TypedDict, Unpack
 
 import msgspec
 
@@ -155,13 +155,10 @@ class CatalogClient:
 
 # -- the kinds of records ----------------------------------------------------------------------------------------------
 
-AnyRecord = TypeVar("AnyRecord", Broker, Topic, Partition, Producer)
-Records = list[AnyRecord]
+type Records[AnyRecord: (Broker, Topic, Partition, Producer)] = list[AnyRecord]
 """A type alias for a list of records, needed because the clients' method `list` shadows the builtin."""
 PartitionList = list[Partition]
 ProducerList = list[Producer]
-Name = TypeVar("Name")
-"""The type of the names of one kind of record."""
 BrokerName = int | str
 """A broker_id, or a broker's uuid."""
 PartitionName = str | tuple[str, int]
@@ -170,7 +167,7 @@ ProducerName = str | tuple[BrokerName, int]
 """(broker, producer_id), with the broker's broker_id or uuid; or a producer's uuid."""
 
 
-class RecordClient(Generic[Name, AnyRecord]):
+class RecordClient[Name, AnyRecord: (Broker, Topic, Partition, Producer)]:
     """The operations that all kinds of records have in common."""
 
     _kind: Kind
@@ -216,7 +213,7 @@ class RecordClient(Generic[Name, AnyRecord]):
         return _query(fetch, read)
 
 
-class Unowned(RecordClient[Name, AnyRecord]):
+class Unowned[Name, AnyRecord: (Broker, Topic, Partition, Producer)](RecordClient[Name, AnyRecord]):
     """The client for top-level records, which have no parent record: brokers and topics."""
 
     @operation
@@ -539,13 +536,10 @@ def _records(metadata: Metadata) -> list[Record]:
     ]
 
 
-OneKind = TypeVar("OneKind", bound=Record)
-
-
 def _metadata(revision: int, records: dict[str, Record], deleted: list[Deleted]) -> Metadata:
     """Sort `records`, which are given by uuid, into the lists of a `Metadata`."""
 
-    def of(kind: type[OneKind]) -> list[OneKind]:
+    def of[OneKind: Record](kind: type[OneKind]) -> list[OneKind]:
         return [record for record in records.values() if isinstance(record, kind)]
 
     return Metadata(

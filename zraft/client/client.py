@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 import zmq
 
@@ -41,21 +41,19 @@ from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire import requests
 from zraft.wire.requests import From, HooksPause, Outcome
+lazy from zraft.client.catalog import CatalogClient
+lazy from zraft.client.escort import EscortClient
+lazy from zraft.client.history import HistoryClient
+lazy from zraft.client.keys import KeysClient
+lazy from zraft.client.patterns import runs, singleton
+lazy from zraft.client.patterns.lock_times import LockTimes, checked_times
+lazy from zraft.client.patterns.once import Once
+lazy from zraft.client.patterns.semaphore import Semaphore
+lazy from zraft.client.patterns.singleton import Singleton
+lazy from zraft.client.proxy import BlockingMethod, Proxy, target_of
+lazy from zraft.client.query_watch import QueryWatch
+lazy from zraft.machines.replicated.base import Replicated
 
-if TYPE_CHECKING:
-    from zraft.client.catalog import CatalogClient
-    from zraft.client.escort import EscortClient
-    from zraft.client.history import HistoryClient
-    from zraft.client.keys import KeysClient
-    from zraft.client.patterns.lock_times import LockTimes
-    from zraft.client.patterns.once import Once
-    from zraft.client.patterns.semaphore import Semaphore
-    from zraft.client.patterns.singleton import Singleton
-    from zraft.client.query_watch import QueryWatch
-    from zraft.machines.replicated.base import Replicated
-
-Result = TypeVar("Result")
-Machine = TypeVar("Machine", bound="Replicated")
 PATIENCE_LOWER_S = 0.3
 """The minimum time that a client waits for a node's answer before it tries another node."""
 _PATIENCE_UNKNOWN_S = 1.0
@@ -153,31 +151,23 @@ class Client:
     # all the rest.
 
     @functools.cached_property
-    def history(self) -> "HistoryClient":
+    def history(self) -> HistoryClient:
         """The API for the cluster's past elections, leaders and events."""
-        from zraft.client.history import HistoryClient  # noqa: PLC0415
-
         return HistoryClient(self._caller)
 
     @functools.cached_property
-    def catalog(self) -> "CatalogClient":
+    def catalog(self) -> CatalogClient:
         """The API of the catalog, which stores brokers, topics, partitions and producers."""
-        from zraft.client.catalog import CatalogClient  # noqa: PLC0415
-
         return CatalogClient(self._caller)
 
     @functools.cached_property
-    def escort(self) -> "EscortClient":
+    def escort(self) -> EscortClient:
         """The API of the escort, a state machine that moves the nodes as a formation on a plane."""
-        from zraft.client.escort import EscortClient  # noqa: PLC0415
-
         return EscortClient(self._caller)
 
     @functools.cached_property
-    def keys(self) -> "KeysClient":
+    def keys(self) -> KeysClient:
         """The keys of the clients of an encrypted cluster."""
-        from zraft.client.keys import KeysClient  # noqa: PLC0415
-
         return KeysClient(self._caller)
 
     @property
@@ -222,7 +212,7 @@ class Client:
         ttl_s: float = 10.0,
         grace_s: float = 3.0,
         fast_handover: bool = False,
-    ) -> "Singleton":
+    ) -> Singleton:
         """Run work in one process at a time, with failover when that process ends; return at once.
 
         Unlike a lock, it needs no further call: your process joins the singleton's queue at once.
@@ -263,10 +253,8 @@ class Client:
         ttl_s: float = 10.0,
         grace_s: float = 3.0,
         fast_handover: bool = False,
-    ) -> "Singleton":
+    ) -> Singleton:
         """Return a singleton that is not started yet. `work` is `on_start`, `on_stop` and `run`."""
-        from zraft.client.patterns import runs, singleton  # noqa: PLC0415
-
         callbacks = runs.Callbacks(*work, takes_coroutines=False)
         new_run = functools.partial(runs.ThreadRun, callbacks)
         times = self._lock_times(ttl_s, grace_s)
@@ -274,7 +262,7 @@ class Client:
 
     def once(
         self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0, blocking: bool = True
-    ) -> "Once":
+    ) -> Once:
         """Return a context manager that runs work once across all programs: it yields True to the one that must do it.
 
         The others wait meanwhile, and get False once the work has succeeded. If the block raises, or its program dies,
@@ -284,25 +272,19 @@ class Client:
 
         Use it as ``with client.once(name) as first``. The `Once` object has `token` and `lost`, as a lock does.
         """
-        from zraft.client.patterns.once import Once  # noqa: PLC0415
-
         return Once(self._caller, name, keep_s, ttl_s, blocking=blocking)
 
     def semaphore(
         self, name: str | bytes, slots: int, ttl_s: float = 10.0, *, wait_s: float | None = None
-    ) -> "Semaphore":
+    ) -> Semaphore:
         """Return a distributed semaphore for `slots` holders, first come, first served; use it like `lock`.
 
         A ``with`` block gives you a `Slot`, which has `slot`, `token` and `lost`.
         """
-        from zraft.client.patterns.semaphore import Semaphore  # noqa: PLC0415
-
         return Semaphore(self._caller, name, slots, ttl_s, wait_s=wait_s)
 
-    def _lock_times(self, ttl_s: float, grace_s: float) -> "LockTimes":
+    def _lock_times(self, ttl_s: float, grace_s: float) -> LockTimes:
         """Return when work under a lock must stop. Without a configuration, the default timeouts are assumed."""
-        from zraft.client.patterns.lock_times import checked_times  # noqa: PLC0415
-
         return checked_times(self._config or Config(()), ttl_s, grace_s, ("ttl_s", "grace_s"))
 
     @operation
@@ -339,7 +321,7 @@ class Client:
         """The store's `revision` and the `term` in the newest answer. Each future also has its own `header`."""
         return self._caller.connection.header
 
-    def machine(self, kind: type[Machine], name: str | None = None) -> Machine:
+    def machine[Machine: Replicated](self, kind: type[Machine], name: str | None = None) -> Machine:
         """Return a proxy whose methods call the commands and queries of a `Replicated` class in the cluster.
 
         ``jobs.add("x")`` waits for the result, ``jobs.add.submit("x")`` returns a future, and ``jobs.count.watch()``
@@ -365,8 +347,6 @@ class Client:
             The name of the state machine. By default the name under which the client's configuration mounts the class,
             if it has exactly one; otherwise the name of the class in lower case.
         """
-        from zraft.client.proxy import BlockingMethod, Proxy, target_of  # noqa: PLC0415
-
         return cast(Machine, Proxy(target_of(self._caller, kind, name, self._mounted), BlockingMethod))
 
     @operation
@@ -402,13 +382,11 @@ class Client:
     submit_command = submitting(command)
     submit_query = submitting(query)
 
-    def watch_query(self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes) -> "QueryWatch[Any]":
+    def watch_query(self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes) -> QueryWatch[Any]:
         """Watch a query's answer as it changes: iterate over it, or wait for it. The parameters are as for `query`."""
-        from zraft.client.query_watch import QueryWatch  # noqa: PLC0415
-
         return QueryWatch(self._caller, *checked(machine, query, read, "query"))
 
-    def wait(self, future: "Future[Result]") -> Result:
+    def wait[Result](self, future: Future[Result]) -> Result:
         """Wait for a future of this client and return its result.
 
         Waiting inside a future's callback would deadlock the client, so there it raises an error.
@@ -481,7 +459,7 @@ def _of_variables() -> Config | None:
     try:
         path_here = run_directory() / FILE
         path_here.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         raise ConfigError(

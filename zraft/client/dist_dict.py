@@ -14,7 +14,7 @@ from contextlib import suppress
 from itertools import groupby
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Literal, Self
+from typing import Any, Final, Literal, Self
 
 from zraft.client.bulk_writes import BulkWrite, KeyWrite
 from zraft.client.calls.operations import described
@@ -28,10 +28,8 @@ from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable
 from zraft.machines.kv.commands import COUNTS, KEY_BYTES_HIGHEST, Change, KeyValue, Range, Removed
 from zraft.system.clock import monotonic
-
-if TYPE_CHECKING:
-    from zraft.client.asynchronous import AsyncClient
-    from zraft.client.watches import Watch
+lazy from zraft.client.asynchronous import AsyncClient
+lazy from zraft.client.watches import Watch
 
 
 class _Missing:
@@ -93,7 +91,7 @@ class DistDict(MutableMapping[str, Any]):
 
     def __init__(
         self,
-        client: "Client | AsyncClient | Config | str | Path | Iterable[str]",
+        client: Client | AsyncClient | Config | str | Path | Iterable[str],
         prefix: str = "",
         *,
         timeout_s: float = 5.0,
@@ -348,7 +346,7 @@ class DistDict(MutableMapping[str, Any]):
                 return done.revision
         return None
 
-    def watch(self, key: str | None = None, *, initial: bool = False) -> "DictWatch":
+    def watch(self, key: str | None = None, *, initial: bool = False) -> DictWatch:
         """Return an iterator over the changes of `key`, or of the whole dict: each a key with its new value.
 
         The value is `MISSING` if the key was removed. With `initial`, the existing items come first. Close the iterator
@@ -463,7 +461,7 @@ class DictWatch:
 
     def __init__(
         self,
-        changes: "Watch",
+        changes: Watch,
         key: Callable[[KeyValue], str],
         value: Callable[[KeyValue], Any],
         shows: Callable[[Change], bool] = lambda _: True,

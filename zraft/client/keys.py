@@ -4,6 +4,7 @@
 ``Call[X]``.
 """
 
+import builtins
 from math import ceil
 
 from zraft.client.calls.call import Call
@@ -50,6 +51,6 @@ class KeysClient:
         return Call(MACHINE, encode(Revoke(name, public)), read)
 
     @operation
-    def list(self) -> Call[list[Key]]:
+    def list(self) -> Call[builtins.list[Key]]:
         """Return all keys, by name; tokens are those with the role ``join``."""
         return Call(MACHINE, encode(ListKeys()), commands.decode_keys, From.LEADER)

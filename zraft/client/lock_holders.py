@@ -21,7 +21,7 @@ import msgspec
 
 from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
-from zraft.client.calls.operations import Program, Result, Wait, described, steps
+from zraft.client.calls.operations import Program, Wait, described, steps
 from zraft.client.kv import KeyValueClient
 from zraft.client.lease_client import LeaseClient
 from zraft.client.transactions import Nested, Put, end_of_prefix, number_of, raw
@@ -246,15 +246,15 @@ def read_note(data: bytes) -> Note | None:
     """Decode a value as a `Note`; return None if it is not a valid note."""
     try:
         return from_json(data, Note)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return None
 
 
-def _query(machine: str, query: Any, read: Callable[[bytes], Result]) -> Call[Result]:
+def _query[Result](machine: str, query: Any, read: Callable[[bytes], Result]) -> Call[Result]:
     return Call(machine, encode(query), read, From.LEADER)
 
 
-def _all(caller: Caller, calls: Iterable[Call[Result]]) -> Program[list[Result]]:
+def _all[Result](caller: Caller, calls: Iterable[Call[Result]]) -> Program[list[Result]]:
     """Run many calls, up to `_IN_FLIGHT` at a time, and return their results in order."""
     results = []
     rest = iter(calls)

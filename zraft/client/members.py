@@ -27,6 +27,8 @@ from zraft.wire.requests import (
     Status,
     StatusRequest,
 )
+lazy from zraft.client.observe import ready_wait
+lazy from zraft.client.observe.finish_watch import stop_grace_s
 
 
 class MembersClient:
@@ -124,9 +126,6 @@ class MembersClient:
         if not wait:
             self._send(DrainRequest(0, node, True))
             return self.list()
-        from zraft.client.observe import ready_wait  # noqa: PLC0415 - other programs start faster without it
-        from zraft.client.observe.finish_watch import stop_grace_s  # noqa: PLC0415 - as above
-
         if timeout_s is not None and not (isinstance(timeout_s, int | float) and timeout_s > 0):
             raise InvalidRequest(f"timeout_s must be a number above 0, not {timeout_s!r}; nothing was drained")
         began = monotonic()

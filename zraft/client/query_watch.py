@@ -8,14 +8,14 @@ A `Program` is a generator that yields each call or wait, and gets its result. S
 
 from collections.abc import Callable, Iterator
 from math import inf
-from typing import Any, Generic
+from typing import Any
 
 import msgspec
 
 from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.future import Wakeup
-from zraft.client.calls.operations import Program, Result, Wait, operation
+from zraft.client.calls.operations import Program, Wait, operation
 from zraft.client.transport.retries import BACKOFF_UPPER_S
 from zraft.errors import ClusterReplaced, OutcomeUnknown, Unavailable, WrongArgument
 from zraft.system.clock import monotonic
@@ -27,7 +27,7 @@ ASK_AGAIN_S = 30.0
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Following(Generic[Result]):
+class Following[Result]:
     """The base of the blocking and asyncio query watches; the parameters are those of `Client.query`."""
 
     def __init__(
@@ -76,7 +76,7 @@ class Following(Generic[Result]):
                 found: bytes | None = yield from self._within(self._ask(self._repeated), until)
             except ClusterReplaced:
                 raise
-            except (Unavailable, OutcomeUnknown):
+            except Unavailable, OutcomeUnknown:
                 self._caller.connection.check_open()
                 yield Wait(Wakeup(), BACKOFF_UPPER_S)  # A plain pause, since nothing rings this wakeup.
                 continue
@@ -103,7 +103,7 @@ class Following(Generic[Result]):
         return (yield Wait(self._caller.submit(call), None if left_s == inf else left_s))
 
 
-class QueryWatch(Following[Result]):
+class QueryWatch[Result](Following[Result]):
     """Iterates over a query's answers: the current answer, and then each change, until the client is closed.
 
     Each answer is linearizable. An answer that lasts only for a moment may be skipped. If no leader is found, the first

@@ -91,8 +91,8 @@ class Nested(NamedTuple):
     """A transaction in a transaction. Its conditions are compared before anything is carried out."""
 
     when: Iterable[Compare] = ()
-    then: Iterable["Step"] = ()
-    otherwise: Iterable["Step"] = ()
+    then: Iterable[Step] = ()
+    otherwise: Iterable[Step] = ()
 
 
 Step = Put | Delete | Get | Range | Nested

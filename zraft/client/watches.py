@@ -57,7 +57,7 @@ _encode = commands.encode
 class Driver(Protocol):
     """The interface through which a `Watch` reaches the object that fetches its changes."""
 
-    def remove(self, watch: "Watch") -> None:
+    def remove(self, watch: Watch) -> None:
         """Forget a watch."""
 
     def wake(self) -> None:
@@ -66,7 +66,7 @@ class Driver(Protocol):
     def ask_again(self) -> None:
         """Resend the watch query, so that the node reports the revision that it has reached."""
 
-    def catch_up(self, watch: "Watch") -> Program[int]:
+    def catch_up(self, watch: Watch) -> Program[int]:
         """Wait until `watch` has all changes up to the store's current revision, and return the revision reached."""
 
 
@@ -193,13 +193,13 @@ class Watch:
         """Request a progress report without waiting. If the node does not answer, the watch moves to another node."""
         self._watcher.ask_again()
 
-    def join(self, group: "_Group | None") -> None:
+    def join(self, group: _Group | None) -> None:
         """Attach this watch to the group of a query, whose revision it then follows; None detaches it."""
         with self._changed:
             self._next = self.next
             self._group = None if self.is_closed else group
 
-    def leave(self, group: "_Group") -> None:
+    def leave(self, group: _Group) -> None:
         """Detach this watch from `group`, unless it has joined another group since."""
         if self._group is group:
             self.join(None)

@@ -18,6 +18,7 @@ from itertools import accumulate
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
+lazy import asyncio
 
 import msgspec
 
@@ -78,7 +79,7 @@ class Report(msgspec.Struct):
 
 def run_node(
     config: str | os.PathLike[str] | Config | Mapping[str, Any], node: str, *, timeout_s: float = 600.0
-) -> "ChildNode":
+) -> ChildNode:
     """Return a context manager that runs a node as a child process, for ``with`` or ``async with``.
 
     The block begins when the node serves its sockets; there need be no leader yet. At its end the node is stopped
@@ -189,8 +190,6 @@ class ChildNode:
             error.add_note(str(failure))
 
     async def __aenter__(self) -> Self:
-        import asyncio  # noqa: PLC0415 - other programs start faster without it
-
         child = self._spawn()
         try:
             await asyncio.to_thread(self._await_start, child)
@@ -200,17 +199,15 @@ class ChildNode:
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
-        import asyncio  # noqa: PLC0415 - as above
-
         await asyncio.to_thread(self.__exit__, kind, error, traceback)
 
-    def _spawn(self) -> "_Child":
+    def _spawn(self) -> _Child:
         if self.pid is not None:
             raise ConfigError(f"{self.id} is already running (pid {self.pid})")
         self._child = _Child(self.config, self.id, self._resets)
         return self._child
 
-    def _await_start(self, child: "_Child") -> None:
+    def _await_start(self, child: _Child) -> None:
         try:
             if not child.settled.wait(self._timeout_s):
                 raise Unavailable(f"{self.id} has not started within {self._timeout_s:g} s; see {child.log}")

@@ -5,6 +5,8 @@ from pathlib import Path
 
 from zraft.config import Config
 from zraft.errors import StorageError
+lazy from zraft.storage import segments
+lazy from zraft.storage.recovery import SlotReader
 
 
 def refuse_renamed(settings: Config) -> None:
@@ -50,8 +52,6 @@ def _cluster_id_in(directory: Path) -> int | None:
     """Return the cluster id in a node's log; None if there is no readable one."""
     try:
         for _, block in _first_blocks(directory):
-            from zraft.storage import segments  # noqa: PLC0415 - a first start is faster without it
-
             header = segments.decode_header(block)
             if isinstance(header, segments.Header):
                 return header.cluster_id
@@ -61,8 +61,6 @@ def _cluster_id_in(directory: Path) -> int | None:
 
 
 def _has_synced_entry(directory: Path) -> bool:
-    from zraft.storage.recovery import SlotReader  # noqa: PLC0415 - most starts are faster without it
-
     slots = SlotReader()
     for serial, block in _first_blocks(directory):
         slots.read(block, serial)
@@ -72,8 +70,6 @@ def _has_synced_entry(directory: Path) -> bool:
 def _first_blocks(directory: Path) -> Iterator[tuple[int, bytes]]:
     """Yield the number and the first block of each segment of a log."""
     files = sorted(directory.iterdir())
-    from zraft.storage import segments  # noqa: PLC0415 - a first start is faster without it
-
     for path in files:
         if (serial := segments.serial_of(path.name)) is not None:
             with path.open("rb") as file:

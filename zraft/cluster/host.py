@@ -90,7 +90,7 @@ class Machine(NamedTuple):
         choice: Choice,
         priority: int | None,
         floating_ips: Sequence[str] = (),
-    ) -> "Machine":
+    ) -> Machine:
         """Return the host that the options of a command describe; raise `ConfigError` if they are invalid."""
         try:
             bind = None if bind is None else endpoints.listener(bind)

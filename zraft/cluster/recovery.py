@@ -121,13 +121,13 @@ class Survivor(msgspec.Struct):
         """The data directories that its log registers."""
         return self.membership.disk_ids if self.membership else {}
 
-    def is_apart_from(self, other: "Survivor") -> bool:
+    def is_apart_from(self, other: Survivor) -> bool:
         """Return whether two logs are of different foundings, so that their terms and indexes cannot be compared."""
         if not (self.disk_ids and other.disk_ids):
             return False
         return not (self._would_follow(other) or other._would_follow(self))
 
-    def _would_follow(self, other: "Survivor") -> bool:
+    def _would_follow(self, other: Survivor) -> bool:
         theirs = other.disk_ids.values()
         return self.disk_id in theirs or is_in_every_quorum(theirs, self.membership or Membership(()))
 

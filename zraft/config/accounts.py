@@ -16,7 +16,7 @@ def uid_of(name: str) -> int | None:
     """Return the uid that a name or a number stands for; None if this host has no such account."""
     try:
         return pwd.getpwnam(name).pw_uid
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return int(name) if name.isascii() and name.isdigit() else None
 
 

@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
+lazy from hashlib import sha256
 
 import msgspec
 
@@ -55,7 +56,7 @@ class Setting(msgspec.Struct, frozen=True, array_like=True):
         """For an `env_file`: whether it is missing or invalid."""
         return self.value is not None and not self.checksum
 
-    def equals(self, other: "Setting") -> bool:
+    def equals(self, other: Setting) -> bool:
         """Return whether the values are equal. A default of ``zraft cluster up`` also equals no value."""
         own_value = None if self.origin == DEFAULT_OF_UP else self.value
         other_value = None if other.origin == DEFAULT_OF_UP else other.value
@@ -130,8 +131,6 @@ def differences(before: Mapping[str, Setting], after: Mapping[str, Setting]) -> 
 
 def file_checksum(text: str) -> str:
     """Return what stands for the text of a configuration in a request to reload it."""
-    from hashlib import sha256  # noqa: PLC0415 - loads OpenSSL, which takes a while
-
     return sha256(text.encode(errors="surrogateescape")).hexdigest()
 
 
@@ -218,6 +217,4 @@ def _text(value: str) -> str:
 
 
 def _checksum(variables: Mapping[str, str]) -> str:
-    from hashlib import sha256  # noqa: PLC0415 - loads OpenSSL, which takes a while
-
     return sha256(json.dumps(variables, sort_keys=True).encode()).hexdigest()[:_CHECKSUM_DIGITS]

@@ -13,6 +13,7 @@ import os
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
+lazy import difflib
 
 from zraft import named_files
 from zraft.config import env_file
@@ -238,8 +239,6 @@ def nearest(word: str, words: Iterable[str], prefix: str = "") -> str:
 
 def closest(word: str, words: Iterable[str]) -> str | None:
     """Return the most similar of `words`; None if none is similar."""
-    import difflib  # noqa: PLC0415 - needed only after a mistake
-
     return next(iter(difflib.get_close_matches(word, list(words), n=1)), None)
 
 

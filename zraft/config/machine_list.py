@@ -28,7 +28,7 @@ class Choice(NamedTuple):
     """Where their modules are, unless they are installed."""
 
     @classmethod
-    def of(cls, words: Iterable[str] | None) -> "Choice":
+    def of(cls, words: Iterable[str] | None) -> Choice:
         """Return what the values of ``--machine`` say; raise `ConfigError` if one is invalid."""
         machines: dict[str, str] = {}
         directories: list[str] = []
@@ -42,7 +42,7 @@ class Choice(NamedTuple):
             directories += _if_there(class_path, directory)
         return cls(machines, _unique(directories))
 
-    def after(self, machines: Mapping[str, str], directories: Iterable[str]) -> "Choice":
+    def after(self, machines: Mapping[str, str], directories: Iterable[str]) -> Choice:
         """Return this choice added to other `machines` and `directories`. If a name is in both, this choice wins."""
         return Choice({**machines, **self.machines}, _unique((*self.directories, *directories)))
 

@@ -9,7 +9,6 @@ to move, until the log has that move.
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -17,6 +16,7 @@ from zraft.config.endpoints import is_canonical
 from zraft.config.schema import Config, Node
 from zraft.config.validation import is_name
 from zraft.raft.types import Endpoints, NodeId, Order
+lazy from zraft.files import replace_text
 
 
 class _Record(msgspec.Struct, frozen=True):
@@ -33,7 +33,6 @@ class _Orders(msgspec.Struct, frozen=True):
     moves: dict[NodeId, Order]
 
 
-_Content = TypeVar("_Content", _Record, _Orders)
 _ORDERS = ".moves"
 """The suffix of the second file's name."""
 # The decoders are built at the import, since two threads must not build one at once; see `zraft.wire.decoding`.
@@ -76,13 +75,15 @@ def write_orders(config: Config, orders: Mapping[NodeId, Order]) -> None:
         Path(f"{config.membership.file}{_ORDERS}").unlink(missing_ok=True)
 
 
-def _read(config: Config, suffix: str, decoder: "msgspec.json.Decoder[_Content]") -> _Content | None:
+def _read[Content: (_Record, _Orders)](
+    config: Config, suffix: str, decoder: msgspec.json.Decoder[Content]
+) -> Content | None:
     """Return the content of one of the two files; None if it is missing, damaged or of another cluster."""
     if config.membership.file is None:
         return None
     try:
         record = decoder.decode(Path(config.membership.file + suffix).read_bytes())
-    except (OSError, ValueError, msgspec.MsgspecError):
+    except OSError, ValueError, msgspec.MsgspecError:
         return None
     return record if record.cluster_id == f"{config.cluster_id:016x}" else None
 
@@ -92,8 +93,6 @@ def _is_valid(node: NodeId, at: Endpoints) -> bool:
 
 
 def _write(config: Config, suffix: str, record: _Record | _Orders) -> None:
-    from zraft.files import replace_text  # noqa: PLC0415 - most commands only read
-
     assert config.membership.file is not None, "this configuration lists all nodes"
     text = msgspec.json.format(msgspec.json.encode(record))
     replace_text(Path(config.membership.file + suffix), text.decode() + "\n", 0o600)

@@ -42,7 +42,7 @@ def is_missing(path: Path) -> bool:
     """Whether the file does not exist. A file that cannot be accessed exists: reading it gives the right error."""
     try:
         path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return True
     except OSError:
         return False

@@ -17,6 +17,7 @@ from zraft.config.places import RUN_DIRECTORY
 from zraft.config.project_record import RECORD, ProjectRecord, find_home, is_run_directory
 from zraft.config.yaml_reader import read
 from zraft.errors import ConfigError
+lazy from zraft.files import replace_text, why_unwritable
 
 LOST = "/(unknown project)"
 """Stands for a project that cannot be found. Only a start needs it, so the other commands still load the file."""
@@ -97,8 +98,6 @@ class FileBase(Base):
 
         The nodes get the file's real path. So they know of a link to the run directory only from this record.
         """
-        from zraft.files import replace_text, why_unwritable  # noqa: PLC0415 - clients start faster without it
-
         home = self._home
         before = ProjectRecord.read(self.directory)
         if not is_run_directory(self.directory) or (home is None and _levels_up(text)):

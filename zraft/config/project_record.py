@@ -30,7 +30,7 @@ class ProjectRecord(NamedTuple):
     """Some of the names at the top of the project, by which a copy is recognised."""
 
     @classmethod
-    def of(cls, home: Path, project: Path) -> "ProjectRecord":
+    def of(cls, home: Path, project: Path) -> ProjectRecord:
         """Return the record for a project as it is now."""
         own = home.relative_to(project).parts[0]
         try:
@@ -40,7 +40,7 @@ class ProjectRecord(NamedTuple):
         return cls(home, project, tuple(names[:_NAMES_MAX]))
 
     @classmethod
-    def read(cls, directory: Path) -> "ProjectRecord | None":
+    def read(cls, directory: Path) -> ProjectRecord | None:
         """Return the record of a run directory; None if it has no valid one."""
         with suppress(OSError, ValueError, KeyError, TypeError):  # The caller then goes by other evidence.
             fields = json.loads((directory / RECORD).read_text())

@@ -20,6 +20,7 @@ from zraft.config.schema import Config
 from zraft.errors import ConfigError
 from zraft.keys import KeyPair, Keyring, fingerprint, is_secret, new_pair, pair_of
 from zraft.system.modes import lacks_modes
+lazy from zraft.files import replace_text, sync_directory, why_unwritable
 
 VARIABLE = "ZRAFT_SECURITY_SECRET_FILE"
 KEYS_MAX = 4
@@ -81,8 +82,6 @@ def create_secret(path: Path) -> bool:
     finally:
         with suppress(OSError):
             draft.unlink()
-    from zraft.files import sync_directory  # noqa: PLC0415 - as in `write_private`
-
     sync_directory(str(file.parent))
     return True
 
@@ -139,8 +138,6 @@ def write_private(path: str | Path, text: str) -> None:
     ConfigError
         It cannot be written.
     """
-    from zraft.files import replace_text, why_unwritable  # noqa: PLC0415 - most commands only read
-
     file = Path(os.path.realpath(path))
     try:
         before = file.stat() if file.exists() else None

@@ -52,7 +52,7 @@ class Step(NamedTuple):
         return self.value if isinstance(self.value, TypedLine) else self.text
 
     @classmethod
-    def decoded(cls, key: str, value: str | list[Any]) -> "Step":
+    def decoded(cls, key: str, value: str | list[Any]) -> Step:
         """Return the step for one key in `VARIABLE`."""
         field = _FIELDS.get(key, key.rpartition(".")[2])
         if not isinstance(value, str):  # JSON has made a list of a `TypedLine`.
@@ -92,7 +92,7 @@ class Additions(NamedTuple):
     """Where the flags were typed."""
 
     @classmethod
-    def of(cls, env: Mapping[str, str]) -> "Additions":
+    def of(cls, env: Mapping[str, str]) -> Additions:
         """Return the additions that an environment carries."""
         flags, *rest = json.loads(env.get(VARIABLE) or "[{}]")
         steps = {key: Step.decoded(key, value) for key, value in flags.items() if key != _SIGTERM}
@@ -100,7 +100,7 @@ class Additions(NamedTuple):
             steps[_SIGTERM] = steps.pop(_GIVEN_SIGTERM)
         return cls(steps, *rest)
 
-    def with_edit(self, edit: JobEdit) -> "Additions":
+    def with_edit(self, edit: JobEdit) -> Additions:
         """Return these additions with the flags of `edit` in place of their own."""
         return self._replace(flags=steps_of(edit), directory=edit.directory)
 

@@ -14,7 +14,7 @@ import importlib
 import threading
 import time
 from datetime import UTC, datetime
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from apscheduler import events
 from apscheduler.jobstores.memory import MemoryJobStore
@@ -30,7 +30,6 @@ from zraft.contrib.job_runs import Records
 from zraft.contrib.job_stores import POLL_S, Delay, GuardedStore, LocalStore, SharedStore
 from zraft.errors import WrongArgument
 
-Job = TypeVar("Job", Singleton, AsyncSingleton)
 _EXECUTOR_POLL_S = 0.01
 """How often a stopping scheduler polls its executors. It must poll, since a job whose pool broke sends no event."""
 
@@ -136,7 +135,7 @@ class _SharedScheduler:
         for alias in scheduler._jobstores:
             self._wrap_store(alias)
 
-    def attach(self, job: Job) -> Job:
+    def attach[Job: (Singleton, AsyncSingleton)](self, job: Job) -> Job:
         """Connect the scheduler, which has started paused, with its singleton; return that singleton."""
         part = job if isinstance(job, Singleton) else job._part  # An AsyncSingleton wraps a blocking one.
         # Here `job` is the singleton. Its thread calls `_obstacle` to learn whether it must hand over.

@@ -26,7 +26,7 @@ class DueJob(Job):  # type: ignore[misc]
     """The entry of that key as it was read; None if it was missing."""
     record: LastRun
     """The record to write for these runs."""
-    begin: Callable[["DueJob"], bool] | None = None
+    begin: Callable[[DueJob], bool] | None = None
     """Called when the job leaves the executor's queue; returns whether it may still run."""
     coalesce = False  # `run_times` is coalesced already.
 

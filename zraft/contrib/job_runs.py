@@ -115,11 +115,11 @@ class Records:
             write.result()
         return {each.key: each for each in entries}
 
-    def read(self, key: bytes) -> "Future[KeyValue | None]":
+    def read(self, key: bytes) -> Future[KeyValue | None]:
         """Submit the read of an entry."""
         return self._client.kv.submit_entry(key)
 
-    def write(self, key: bytes, entry: KeyValue | None, job: Any, run: LastRun) -> "Future[int | None]":
+    def write(self, key: bytes, entry: KeyValue | None, job: Any, run: LastRun) -> Future[int | None]:
         """Submit a record, on the condition that `entry` is still the current one."""
         next_run = run_after(job, run.at) or run.at
         until_next_s = (next_run - run.at).total_seconds()

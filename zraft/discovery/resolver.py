@@ -76,7 +76,7 @@ class Resolver:
         self._listeners: dict[Callable[[], object], int] = {}
         """The callbacks to run after each lookup, each with the process that has registered it."""
 
-    def __reduce__(self) -> tuple[Callable[..., "Resolver"], tuple[str, int, Keyring | None]]:
+    def __reduce__(self) -> tuple[Callable[..., Resolver], tuple[str, int, Keyring | None]]:
         return resolver_at, (self.name, self.port, self.keyring)
 
     def look(self) -> Lookup | None:
@@ -144,7 +144,7 @@ class Resolver:
             halt_unless(process)
             del self._threads[process]
 
-    def _resolve_while_wanted(self, questions: "_Questions", process: int) -> None:
+    def _resolve_while_wanted(self, questions: _Questions, process: int) -> None:
         changed_at = monotonic()
         while (began := monotonic()) < self._wanted_until:
             before = self.newest

@@ -56,7 +56,7 @@ class FloatingIp(NamedTuple):
     interface: str = ""
 
     @classmethod
-    def parse(cls, text: str) -> "FloatingIp":
+    def parse(cls, text: str) -> FloatingIp:
         """Read ``ADDRESS/PREFIX`` or ``ADDRESS/PREFIX@INTERFACE``; raise `ConfigError` if that is invalid."""
         written, at_sign, interface = text.strip().partition("@")
         problem = f"{text!r} is not ADDRESS/PREFIX or ADDRESS/PREFIX@INTERFACE"
@@ -93,7 +93,7 @@ class FloatingIp(NamedTuple):
         """
         return IPv4Interface(self.address.ip) if isinstance(self.address, IPv4Interface) else self.address
 
-    def fitted_to(self, interface: Interface) -> "FloatingIp":
+    def fitted_to(self, interface: Interface) -> FloatingIp:
         """Return the address as an interface may have it: on a loopback device, without a prefix or a route.
 
         The kernel takes a whole subnet on such a device for its own (``fib_add_ifaddr`` in net/ipv4/fib_frontend.c).

@@ -60,7 +60,7 @@ class Call(NamedTuple):
     program: tuple[str, ...] = ON_PATH
 
     @classmethod
-    def parse(cls, arguments: Sequence[str], program: tuple[str, ...] = ON_PATH) -> "Call":
+    def parse(cls, arguments: Sequence[str], program: tuple[str, ...] = ON_PATH) -> Call:
         """Read ``[--oneshot] ADDRESS... [EVENT ... | -- COMMAND...]``."""
         expires = not arguments or arguments[0] != "--oneshot"
         words = tuple(arguments if expires else arguments[1:])
@@ -72,7 +72,7 @@ class Call(NamedTuple):
         return cls(words, (), "", expires, program)
 
     @classmethod
-    def of(cls, run: Sequence[str]) -> "Call | None":
+    def of(cls, run: Sequence[str]) -> Call | None:
         """Return the call in the ``run`` of a hook; None if that is another program."""
         if tuple(run[:2]) == ON_PATH:
             program_words = 2

@@ -36,7 +36,7 @@ class Connections:
         self._is_check_due = False
         """Whether the next call of `_check_timeouts` is scheduled."""
 
-    def admit(self, connection: "Accepted") -> bool:
+    def admit(self, connection: Accepted) -> bool:
         """Count a new connection; return False if there are too many.
 
         At the limit, the oldest unfinished handshake is aborted instead. So strangers that connect and send nothing
@@ -53,7 +53,7 @@ class Connections:
             self._check_timeouts()
         return True
 
-    def forget(self, connection: "Accepted") -> None:
+    def forget(self, connection: Accepted) -> None:
         """Stop counting a connection."""
         self.open.discard(connection)
         self.in_handshake.pop(connection, None)

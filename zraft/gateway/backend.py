@@ -9,7 +9,7 @@ import asyncio
 import functools
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -30,8 +30,6 @@ WAITING_MAX = 200
 """How many more of them may wait; others are refused at once."""
 FRESH_S = 0.2
 """How long the statuses of the nodes, and the history of the cluster, are cached."""
-Result = TypeVar("Result")
-Arguments = ParamSpec("Arguments")
 Statuses = dict[NodeId, Status | None]
 
 
@@ -67,11 +65,11 @@ class Backend:
         self._threads.shutdown(wait=False, cancel_futures=True)
         self._connections.close()
 
-    async def result(self, future: "Future[Result]") -> Result:
+    async def result[Result](self, future: Future[Result]) -> Result:
         """Wait for a future of `client`. If the caller is cancelled, so is what has not been sent yet."""
         return await asyncio.wrap_future(future)
 
-    async def run(
+    async def run[**Arguments, Result](
         self, function: Callable[Arguments, Result], *arguments: Arguments.args, **named: Arguments.kwargs
     ) -> Result:
         """Call a function that blocks in a thread, and return what it returns.
@@ -90,7 +88,7 @@ class Backend:
         finally:
             self._unfinished_calls -= 1
 
-    async def share(self, name: str, ask: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
+    async def share[Result](self, name: str, ask: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
         """Return the result of `ask`. Callers with the same `name` share one result, for up to `FRESH_S`."""
         shared: Shared[Any] = self._shared.setdefault(name, Shared(ask, FRESH_S))
         answer: Result = await shared.answer()

@@ -65,7 +65,7 @@ class Room:
 
     __slots__ = ("_budget", "is_final", "outlet", "size")
 
-    def __init__(self, budget: "Budget", outlet: Outlet) -> None:
+    def __init__(self, budget: Budget, outlet: Outlet) -> None:
         self._budget = budget
         self.outlet = outlet
         self.size = 0

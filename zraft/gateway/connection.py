@@ -67,7 +67,7 @@ class Connection(HttpToolsProtocol):
         self._stop_waiting()
         super().connection_lost(exc)
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes | memoryview) -> None:
         """Take in what has arrived, within the limits."""
         if self.transport.is_closing():
             return
@@ -90,7 +90,7 @@ class Connection(HttpToolsProtocol):
         if self._pending_bytes > HEADERS_BYTES_MAX:
             self._refuse(431, _TOO_LONG)
 
-    def _parse(self, data: bytes) -> None:
+    def _parse(self, data: bytes | memoryview) -> None:
         """Feed the parser, which calls the ``on_*`` methods below.
 
         The parser stops after the headers of a request that offers another protocol, as ``curl --http2`` and Java do

@@ -40,7 +40,7 @@ class Logins:
         """When each token was last used; the oldest first."""
 
     @classmethod
-    def of(cls, settings: Settings, config: Config | None = None) -> "Logins":
+    def of(cls, settings: Settings, config: Config | None = None) -> Logins:
         """Read the file of users; raise `ConfigError` if it is wrong."""
         if settings.users is None:
             return cls({})

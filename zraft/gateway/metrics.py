@@ -17,7 +17,7 @@ Terms that the metrics use:
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import accumulate
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 from fastapi import APIRouter
@@ -73,10 +73,7 @@ class Reading(NamedTuple):
     """When each certificate expires, in seconds since 1970, by the name of its option; None without TLS."""
 
 
-Key = TypeVar("Key", bound=tuple[str, ...])
-"""The values of a metric's labels."""
-Source = TypeVar("Source")
-Value = tuple[str, str, Callable[[Source], float]]
+type Value[Source] = tuple[str, str, Callable[[Source], float]]
 """Name, help text, and how to read the value. The name of a counter has no ``_total`` here."""
 _STATUS_GAUGES: list[Value[Status]] = [
     ("etcd_server_is_leader", "Whether this node leads.", lambda seen: seen.role == Role.LEADER),
@@ -341,7 +338,7 @@ def _scripts(counters: Counters) -> Iterator[Metric]:
     yield _counter("zraft_script_runs", "Hooks that have ended at this node.", ["event", "outcome"], ended)
 
 
-def _counter(name: str, text: str, labels: list[str], values: Mapping[Key, float]) -> Metric:
+def _counter[Key: tuple[str, ...]](name: str, text: str, labels: list[str], values: Mapping[Key, float]) -> Metric:
     """Return a counter with a sample for each item of `values`, whose key has the values of the `labels`."""
     family = CounterMetricFamily(name, text, labels=labels)
     for key, value in values.items():
@@ -349,7 +346,9 @@ def _counter(name: str, text: str, labels: list[str], values: Mapping[Key, float
     return family
 
 
-def _histogram(name: str, text: str, labels: list[str], values: Mapping[Key, Histogram]) -> Metric:
+def _histogram[Key: tuple[str, ...]](
+    name: str, text: str, labels: list[str], values: Mapping[Key, Histogram]
+) -> Metric:
     family = HistogramMetricFamily(name, text, labels=labels)
     for key, histogram in values.items():
         family.add_metric(key, _buckets(histogram), histogram.sum_s)
@@ -374,7 +373,7 @@ async def read(backend: Backend) -> Reading:
 async def _read_all(backend: Backend) -> Statuses | None:
     try:
         return await backend.statuses()
-    except (Unavailable, AccessDenied):
+    except Unavailable, AccessDenied:
         return None
 
 
@@ -385,7 +384,7 @@ async def _read_own(backend: Backend) -> Reading:
         replies = await backend.run(
             ask_nodes, backend.config, CountersRequest, nodes=[status.node], timeout_s=TIMEOUT_S
         )
-    except (Unavailable, AccessDenied):
+    except Unavailable, AccessDenied:
         return Reading(None, None)
     return Reading(status, _decode(replies[status.node]))
 

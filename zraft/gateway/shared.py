@@ -3,12 +3,10 @@
 import asyncio
 import time
 from collections.abc import Callable, Coroutine
-from typing import Any, Generic, TypeVar
-
-Answer = TypeVar("Answer")
+from typing import Any
 
 
-class Shared(Generic[Answer]):
+class Shared[Answer]:
     """Calls `ask` once for all callers that wait for its answer at the same time.
 
     Later callers get the same answer while it is at most `fresh_s` old.

@@ -30,6 +30,7 @@ from zraft.job import bundled
 from zraft.job.script_env import ScriptEnvironment, inherited, with_all_variables
 from zraft.raft.types import NodeId, Term
 from zraft.system.process_tree import SignalTo
+lazy from zraft.job.shell_words import code_files, has_pipeline
 
 HOOK_API = 1
 """Version of the interface between node and hook. It rises when a variable or argument changes its meaning."""
@@ -128,8 +129,6 @@ class Program(msgspec.Struct, frozen=True):
     @property
     def is_pipeline(self) -> bool:
         """Whether the hook is a command line with a pipeline, which has the exit code of its last program."""
-        from zraft.job.shell_words import has_pipeline  # noqa: PLC0415 - nodes start faster without it
-
         command = self.own_command
         if command is None or not command.program.endswith("sh"):
             return False
@@ -336,8 +335,6 @@ def _program(config: Config, event: str, found: Hook) -> Program:
 
 def _file_of(command: Command) -> str:
     """Return the file with a command's code; "" if it only names a program on the PATH."""
-    from zraft.job.shell_words import code_files  # noqa: PLC0415 - nodes start faster without it
-
     files = code_files(command)
     is_on_path = len(files) == 1 and "/" not in files[0]
     return files[0] if files and not is_on_path else ""

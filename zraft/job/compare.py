@@ -126,7 +126,7 @@ class _Host(NamedTuple):
     file: str
 
     @classmethod
-    def of(cls, report: Report) -> "_Host":
+    def of(cls, report: Report) -> _Host:
         report = with_present_defaults(report)
         job = reported_job(report)
         # The other hooks have the job's general timeout, unless the reported values name their own.

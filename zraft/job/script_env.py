@@ -16,6 +16,7 @@ from zraft.floating_ip.command_line import ON_PATH
 from zraft.job.checking.permissions import steps_to
 from zraft.system.disk import has_acl
 from zraft.system.links import PROJECT_PATH, is_below
+lazy from zraft.job.shell_words import words_of_exec_line
 
 ENV_FILE_BYTES_MAX = 1 << 16
 """The size limit for the variables in an `env_file`. Each order to the guard carries them."""
@@ -95,7 +96,7 @@ class ScriptEnvironment(NamedTuple):
     """The variables that put ``zraft`` on the script's PATH; they override `env`."""
 
     @classmethod
-    def of(cls, program: Hook | Check | HookProgram | HookCheck, config: Config) -> "ScriptEnvironment":
+    def of(cls, program: Hook | Check | HookProgram | HookCheck, config: Config) -> ScriptEnvironment:
         """Look up the user, and read the `env_file`; raise ValueError, with the key and the fix, if that fails."""
         account = account_of(program.user)
         saved_path = JobRecord.of(config).path if program.inherit_env else None
@@ -144,8 +145,6 @@ def with_all_variables(argv: list[str], env: dict[str, str], cwd: str) -> tuple[
     """
     if all(name.isascii() and name.isidentifier() for name in env):
         return argv, env
-    from zraft.job.shell_words import words_of_exec_line  # noqa: PLC0415 - nodes start faster without it
-
     script = Script.parse(argv)
     words = words_of_exec_line(script.line or "")
     if not words or "=" in words[0]:  # env would take such a program for a variable.

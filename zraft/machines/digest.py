@@ -17,10 +17,12 @@ from collections.abc import Iterable
 from hashlib import sha256
 from io import DEFAULT_BUFFER_SIZE, SEEK_CUR, BytesIO
 from itertools import chain
+lazy from pickletools import genops, markobject
 
 import msgspec
 
 from zraft.machines.snapshot_marks import BY_VALUE, UNCOMPARED
+lazy from zraft.machines.replicated.snapshots import digest_of_state
 
 PICKLE = re.compile(rb"\x80[\x02-\x05]")
 """How the protocols of Python 3 begin."""
@@ -40,7 +42,7 @@ class _Value(msgspec.Struct):
 
     operation: str
     argument: object
-    parts: list["_Value"]
+    parts: list[_Value]
     digest: bytes = b""
     """Empty until it is known."""
 
@@ -50,8 +52,6 @@ def digest_of(snapshot: Iterable[bytes]) -> bytes:
     chunks = iter(snapshot)
     first = next(chunks, b"")
     if first[: len(BY_VALUE)] == BY_VALUE:
-        from zraft.machines.replicated.snapshots import digest_of_state  # noqa: PLC0415 - most nodes have no class
-
         return digest_of_state(b"".join([first, *chunks]))
     head = b"" if first[: len(UNCOMPARED)] == UNCOMPARED else bytes(first)
     # It takes two bytes to recognise a format.
@@ -74,7 +74,7 @@ def digest_of_pickles(data: bytes) -> bytes:
     try:
         while file.tell() < len(data):
             values.append(_read(file))
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         return sha256(data).digest()
     return _digest_of_value(_Value("", None, values))
 
@@ -99,8 +99,6 @@ def _decompressed(data: bytes) -> bytes:
 
 def _read(file: BytesIO) -> _Value:
     """Simulate the stack machine of one pickle, and return its value."""
-    from pickletools import genops, markobject  # noqa: PLC0415 - few state machines use pickle
-
     stacks: list[list[_Value]] = [[]]  # A mark begins a new one.
     memo: dict[object, _Value] = {}
     for operation, argument, _ in genops(file):

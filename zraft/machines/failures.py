@@ -17,6 +17,7 @@ from zraft.machines.feature_level import OWN_MACHINES
 from zraft.machines.machine import ScheduledCommand
 from zraft.text import one_line
 from zraft.wire.requests import ANSWERS_BYTES_MAX, BATCH_BYTES_MAX, REFUSALS, Answer
+lazy from zraft.machines.replicated.models import without_inputs
 
 SHOWN_MAX = 200
 """Characters of an exception or a description that are shown."""
@@ -88,8 +89,6 @@ def answers_too_long(machine: str, size: int) -> ValueError:
 
 def describe_error(error: BaseException) -> str:
     """Return an exception as one line of limited length; never raises, even if the exception's own `__str__` does."""
-    from zraft.machines.replicated.models import without_inputs  # noqa: PLC0415 - most nodes have no class
-
     try:
         text = text_of(without_inputs(error))
     except BaseException as worse:  # noqa: BLE001 - an exception without a text must not stop a node
@@ -112,10 +111,7 @@ def check_scheduled(scheduled: ScheduledCommand | None) -> ScheduledCommand | No
 
 
 def stack_depth() -> int:
-    """Return the stack depth of the caller as the interpreter counts it, including calls of C functions.
-
-    Counting frames would leave those calls out, and take longer.
-    """
+    """Return the stack depth of the caller as the interpreter counts it. Counting frames would take longer."""
     try:
         sys.setrecursionlimit(1)
     except RecursionError as error:  # Python refuses this inside any function, and names the depth in the message.
@@ -124,10 +120,7 @@ def stack_depth() -> int:
 
 
 def depth_in(refusal: str) -> int:
-    """Return the depth that Python's refusal of a recursion limit names, or else the number of the caller's frames.
-
-    From Python 3.12 on, only frames count towards the limit, so both are the same.
-    """
+    """Return the depth that Python's refusal of a recursion limit names, or else the number of the caller's frames."""
     found = _find_depth(refusal)
     if found:
         return int(found[1])

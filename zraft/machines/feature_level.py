@@ -80,7 +80,7 @@ def describe(command: bytes) -> str:
 def _describe_schemas(command: bytes) -> str:
     try:
         schemas = _decode_schemas(command)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         return f"not a feature level ({len(command)} B)"
     return one_line("enabled: " + ", ".join(f"version {each.version} of {name}" for name, each in schemas.items()))
 

@@ -33,6 +33,8 @@ from zraft.machines.user.import_path import look_as_configured
 from zraft.machines.user.load_check import Unfit
 from zraft.machines.user.tracebacks import locate_error
 from zraft.text import one_line
+lazy from zraft.machines.replicated.adapter import Adapter
+lazy from zraft.machines.replicated.base import Replicated
 
 DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
     kv.MACHINE: kv.describe,
@@ -179,9 +181,6 @@ def _never_raising(describe: Callable[[bytes], object]) -> Callable[[bytes], str
 
 def _create(path: str) -> StateMachine:
     """Import the class ``pkg.mod:Class``, and return a state machine of it; raise `Unfit` if that fails."""
-    from zraft.machines.replicated.adapter import Adapter  # noqa: PLC0415 - most nodes have no class
-    from zraft.machines.replicated.base import Replicated  # noqa: PLC0415
-
     module_name, colon, class_name = path.partition(":")
     if not (module_name and colon and class_name):
         raise Unfit(f"{path!r} names no class; write pkg.mod:Class")

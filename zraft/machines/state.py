@@ -91,6 +91,7 @@ from zraft.wire.requests import (
     SessionChange,
 )
 from zraft.wire.script_lease import LeaseState
+lazy from zraft.machines.replicated import shell
 
 OWN_SESSION = 0
 """The session of commands that the cluster itself proposes; no client has it."""
@@ -276,7 +277,7 @@ class Machines:
         if batch is None:
             try:
                 batch = _decode_batch(entry.data)
-            except (msgspec.MsgspecError, ValueError):
+            except msgspec.MsgspecError, ValueError:
                 return Result(Outcome.INVALID, message="not a batch of commands")
         self.last_batch = batch
         if batch.session == OWN_SESSION:
@@ -358,7 +359,7 @@ class Machines:
                     machine.raise_level(level, self._at(entry, OWN_SESSION, name))
         return _NOTHING
 
-    def _apply_commands(self, batch: Batch, at: Applied, answers: "_Answers") -> Work[None]:
+    def _apply_commands(self, batch: Batch, at: Applied, answers: _Answers) -> Work[None]:
         """Add the answers to the commands of a batch, up to the first that is deferred.
 
         The commands are taken in slices. A slice of plain puts is applied in one pass, if the batch is far from its
@@ -384,7 +385,7 @@ class Machines:
                 answer = yield from self._apply_next(batch, at, answers)
                 answers.add(self._fitted(batch.machine, answer, answers))
 
-    def _apply_puts(self, store: KeyValueStore, commands: list[bytes], at: Applied, answers: "_Answers") -> bool:
+    def _apply_puts(self, store: KeyValueStore, commands: list[bytes], at: Applied, answers: _Answers) -> bool:
         """Carry out commands in one pass, if all of them are plain puts; return whether they are."""
         try:
             results = store.apply_puts(commands, b"" if at.key is None else at.key.prefix)
@@ -394,7 +395,7 @@ class Machines:
             answers.add(*[_DONE + result for result in results])
         return results is not None
 
-    def _apply_next(self, batch: Batch, at: Applied, answers: "_Answers") -> Work[bytes]:
+    def _apply_next(self, batch: Batch, at: Applied, answers: _Answers) -> Work[bytes]:
         """Apply the first command that has no answer yet, and return its answer.
 
         A machine that cannot pause may apply several commands at once (see `_apply_whole`). Then the answer to the last
@@ -422,7 +423,7 @@ class Machines:
                 raise  # The paused work was abandoned, because a snapshot replaces the state.
             return self._report_failure(batch.machine, error, is_command=True)
 
-    def _apply_watched(self, batch: Batch, at: Applied, answers: "_Answers") -> bytes:
+    def _apply_watched(self, batch: Batch, at: Applied, answers: _Answers) -> bytes:
         """Call `apply` of a machine that cannot pause, while the `Watch` times it."""
         self._watch.begin(batch.machine, COMMAND, batch.commands[len(answers.given)])
         try:
@@ -439,8 +440,6 @@ class Machines:
         self._watch.begin(name, QUERY, query)
         try:
             if query.startswith(SHELL_MARK):
-                from zraft.machines.replicated import shell  # noqa: PLC0415 - most nodes have no class
-
                 return shell.answer(machine.interface if is_adapter(machine) else None, query)
             return failures.as_bytes(machine.query(query))
         finally:
@@ -448,7 +447,7 @@ class Machines:
                 self.time_queries += 1
             self._watch.end()
 
-    def _fitted(self, name: str, answer: bytes, answers: "_Answers") -> bytes:
+    def _fitted(self, name: str, answer: bytes, answers: _Answers) -> bytes:
         """Return the answer to a command, or what replaces it if it does not fit into the reply."""
         if not answers.may_defer:  # Old data: below feature level 3, the limit is for all answers together.
             size = answers.size + len(answer)
@@ -481,7 +480,7 @@ class Machines:
     def _apply_session_change(self, entry: Entry) -> Result:
         try:
             change = _decode_change(entry.data)
-        except (msgspec.MsgspecError, ValueError):
+        except msgspec.MsgspecError, ValueError:
             return Result(Outcome.INVALID, message="not a change of a session")
         self.sessions.limit(change.ttl_ms, change.count_max, entry.time_ms)
         if change.closes:

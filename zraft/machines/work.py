@@ -6,16 +6,14 @@ when to go on (`zraft.replica.budget`). The work itself never learns of a pause,
 
 from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
-from typing import TypeVar
 
-Item = TypeVar("Item")
-Work = Generator[None, None, Item]
+type Work[Item] = Generator[None, None, Item]
 SLICE_ITEMS = 256
 """How many keys, changes or commands are handled between two possible pauses: about a millisecond of work."""
 _FIRST_SLICE_ITEMS = 4
 
 
-def finish(work: Work[Item]) -> Item:
+def finish[Item](work: Work[Item]) -> Item:
     """Do work without a pause, and return its result."""
     try:
         while True:
@@ -25,7 +23,7 @@ def finish(work: Work[Item]) -> Item:
         return result
 
 
-def sliced(items: Iterable[Item]) -> Iterator[list[Item]]:
+def sliced[Item](items: Iterable[Item]) -> Iterator[list[Item]]:
     """Yield the items in short lists. The first lists are shorter still, since many readers stop early."""
     remaining = iter(items)
     length = _FIRST_SLICE_ITEMS

@@ -70,7 +70,7 @@ class ClusterView:
         """Return the table as of `now_ms`."""
         return [self._row(name, known, now_ms) for name, known in self._nodes.items()]
 
-    def _update_role(self, node: NodeId, known: "_NodeView", report: RoleEvent | Status) -> None:
+    def _update_role(self, node: NodeId, known: _NodeView, report: RoleEvent | Status) -> None:
         """Take in a node's role. A lower term than before means a late event, or an emptied data directory."""
         if report.term < known.term and known.has_reported:
             return
@@ -81,7 +81,7 @@ class ClusterView:
             self._forget_leader()
         self._update_leader(node, known)
 
-    def _update_leader(self, node: NodeId, known: "_NodeView") -> None:
+    def _update_leader(self, node: NodeId, known: _NodeView) -> None:
         leader = node if known.role == Role.LEADER else known.leader
         if leader is not None and known.term > self._leader_term:
             self._leader_term = known.term
@@ -95,7 +95,7 @@ class ClusterView:
             self._update_leader(name, self._nodes[name])
         self._emptied.clear()
 
-    def _row(self, name: NodeId, known: "_NodeView", now_ms: float) -> Row:
+    def _row(self, name: NodeId, known: _NodeView, now_ms: float) -> Row:
         if known.seen_at is None:
             return Row(name, "down")
         age = max(0.0, now_ms - known.seen_at)

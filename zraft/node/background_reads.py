@@ -4,7 +4,7 @@ import threading
 from collections.abc import Callable
 from functools import partial
 from math import inf
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from zraft.errors import ZraftError
 from zraft.system.descriptors import Bell
@@ -13,7 +13,6 @@ READ_MS_MAX = 4_000
 """How long a read may take. A command waits a little longer, so that it receives the refusal."""
 _THREADS_MAX = 16
 """Beyond that, a read gets no thread, and runs into its timeout."""
-Found = TypeVar("Found")
 
 
 class _Waiting(NamedTuple):
@@ -40,7 +39,7 @@ class BackgroundReads:
         """Return the descriptor that is readable when `finish` must be called."""
         return self._bell.fileno()
 
-    def begin(
+    def begin[Found](
         self,
         read: Callable[[], Found],
         use: Callable[[Found], None],

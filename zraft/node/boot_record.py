@@ -53,5 +53,5 @@ def _read(path: Path) -> _Record | None:
     """Return the record; None if there is none, or a power failure has cut it off."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=_Record)
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return None

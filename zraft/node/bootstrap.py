@@ -11,7 +11,6 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from loguru import logger
 
@@ -50,10 +49,10 @@ from zraft.storage.wal import Storage
 from zraft.wire import names, split_brain
 from zraft.wire.generations import UNMARKED, Mark
 from zraft.wire.sockets import own_address
-
-if TYPE_CHECKING:
-    from zraft.floating_ip.watch import LinkWatch
-    from zraft.node.preflight_watch import PreflightWatch
+lazy from zraft.floating_ip.watch import LinkWatch
+lazy from zraft.hooks.checking.preflight import Needs
+lazy from zraft.node.first_start import refuse_beside_old_members
+lazy from zraft.node.preflight_watch import PreflightWatch
 
 LOOKUP_AGAIN_S = 2.0
 """How long to wait for a name server, or before asking it again."""
@@ -70,8 +69,6 @@ def open_storage(config: Config, node_id: NodeId) -> Storage:
     refuse_if_unfinished(directory)
     is_first_start = not version_file.is_current(directory)
     if is_first_start and has_log(directory):
-        from zraft.node.first_start import refuse_beside_old_members  # noqa: PLC0415 - other starts are faster so
-
         refuse_beside_old_members(config, node_id)
     storage = Storage.open(
         OsFileSystem(directory),
@@ -139,16 +136,14 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
     return HealthCheck(settings, config.data_directory(node_id) / "check.lock", log_sinks.log)
 
 
-def link_watch(config: Config) -> "LinkWatch | None":
+def link_watch(config: Config) -> LinkWatch | None:
     """Return the watch of the node's floating IPs; None if its job has none to watch."""
     if (call := Job.of(config.hooks).floating_ips) is None or not call.expires:
         return None
-    from zraft.floating_ip.watch import LinkWatch  # noqa: PLC0415 - other nodes start faster without it
-
     return LinkWatch(call)
 
 
-def preflight_watch(config: Config) -> "PreflightWatch | None":
+def preflight_watch(config: Config) -> PreflightWatch | None:
     """Return the watch of what the hooks need; None without a leader hook of the user or an `env_file`."""
     script = config.hooks.program("leader")
     if script is not None and bundled.is_default(Script.parse(script.run)):
@@ -156,9 +151,6 @@ def preflight_watch(config: Config) -> "PreflightWatch | None":
     files = env_files(config)
     if script is None and not files:
         return None
-    from zraft.hooks.checking.preflight import Needs  # noqa: PLC0415 - other nodes start faster without these
-    from zraft.node.preflight_watch import PreflightWatch  # noqa: PLC0415
-
     job = None if script is None else Needs.of(config, script)
     power_off = config.hooks.program("power_off")
     return PreflightWatch(job, files, None if power_off is None else Needs.of(config, power_off))
@@ -185,7 +177,7 @@ def event_file(config: Config, node_id: NodeId) -> EventFile:
 
 
 def python_version() -> str:
-    """Return the version of Python, such as 3.11.7."""
+    """Return the version of Python, such as 3.15.1."""
     return ".".join(map(str, sys.version_info[:3]))
 
 

@@ -51,7 +51,7 @@ def _stored_membership(config: Config, node: NodeId) -> Membership:
     try:
         with closing(OsFileSystem(config.data_directory(node))) as fs:
             replay = read_log(fs).replay
-    except (NotFound, StorageError):  # Opening the storage comes next, and reports what is wrong.
+    except NotFound, StorageError:  # Opening the storage comes next, and reports what is wrong.
         return Membership((node,))
     changes = [entry.data for entry in replay.entries if entry.kind == EntryKind.MEMBERSHIP]
     if changes:

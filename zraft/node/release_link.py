@@ -12,6 +12,7 @@ from pathlib import Path
 from zraft.config import Config
 from zraft.config.job.definition import Hook, Job
 from zraft.wire.requests import StatusRequest
+lazy from zraft.job.shell_words import code_files
 
 WAIT_MS_MAX = 100
 """How long a request waits for the link: far less than the time after which a command calls a node unreachable."""
@@ -26,8 +27,6 @@ def release_name(script: Hook, config_path: str) -> str | None:
     code. A link does not count if its target has the same name, as with ``/bin``, or if its target holds the
     configuration.
     """
-    from zraft.job.shell_words import code_files  # noqa: PLC0415 - nodes start faster without it
-
     config_file = Path(os.path.realpath(config_path))
     cwd = Path(script.cwd or config_file.parent)
     files = [] if script.command is None else code_files(script.command)

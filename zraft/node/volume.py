@@ -85,7 +85,7 @@ def take_directory(volume: Path) -> ReplicaDirectory:
         for path in sorted(_directories(volume), key=_rank):
             try:
                 lock = Lock(path / REPLICA_LOCK_NAME)
-            except (BlockingIOError, FileNotFoundError):  # Another replica has it, or has just set it aside.
+            except BlockingIOError, FileNotFoundError:  # Another replica has it, or has just set it aside.
                 continue
             taken = ReplicaDirectory(path, lock, _read(path))
             if taken.identity.has_log and not has_log(path):  # It has had a log, and that is gone.

@@ -322,6 +322,6 @@ def _can_be_followed(entry: Entry) -> bool:
                 return bool(_read_membership(entry.data).voters)
             case EntryKind.NOOP:
                 return bool(_read_ballot(entry.data).leader)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return False
     return entry.kind in _KINDS

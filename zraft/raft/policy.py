@@ -57,7 +57,7 @@ class Standing(msgspec.Struct, frozen=True, gc=False):
     """The rank that a node which `declines` would have if a transfer named it; None if it would still decline."""
 
     @property
-    def on_request(self) -> "Standing":
+    def on_request(self) -> Standing:
         """The standing of the node for a transfer that names it."""
         rank = self.rank_on_request
         return self if rank is None else msgspec.structs.replace(self, rank=rank, declines=False)

@@ -224,7 +224,7 @@ class Client:
         batch = Batch(self._session, self._sequence, machine, [operation.request for operation in operations])
         self._writing = self._send(Commands(0), operations, encode(batch))
 
-    def _send(self, message: msgspec.Struct, operations: list[Operation], batch: bytes | None = None) -> "Request":
+    def _send(self, message: msgspec.Struct, operations: list[Operation], batch: bytes | None = None) -> Request:
         """Send a new request, usually to the leader. Faults may make the client give up early, or crash."""
         patience_ms = float("inf")
         if self.context.fault_happens("client_gives_up", self.random):
@@ -241,7 +241,7 @@ class Client:
             self._process.after(self.random.expovariate(1 / self.context.plan.client_timeout_ms), self._crash)
         return request
 
-    def new_id(self, request: "Request") -> int:
+    def new_id(self, request: Request) -> int:
         """Return the id for the next attempt of a request."""
         self._last_id += 1
         self._requests[self._last_id] = request
@@ -262,7 +262,7 @@ class Client:
             raise Violation("I22", f"{self.name.decode()} accepts a damaged message as {reply}")
         request.answered(reply, self.context.answered_at[self.name, frames[1]])
 
-    def succeeded(self, request: "Request", result: Any, place: tuple[int, int]) -> None:
+    def succeeded(self, request: Request, result: Any, place: tuple[int, int]) -> None:
         """Handle a result: the number of a session, or one answer for each operation."""
         match request.message:
             case OpenSession():
@@ -284,17 +284,17 @@ class Client:
             self._workload.generator.learn(operation)
         self._end(request)
 
-    def rejected(self, request: "Request") -> None:
+    def rejected(self, request: Request) -> None:
         """Handle a final refusal: the session has expired, or the request is invalid."""
         if request.operations[0].session == self._session:
             self._session = 0
         self._fail(request)
 
-    def gave_up(self, request: "Request") -> None:
+    def gave_up(self, request: Request) -> None:
         """Handle a request that was given up."""
         self._fail(request)
 
-    def _fail(self, request: "Request") -> None:
+    def _fail(self, request: Request) -> None:
         """End a request without a result: as failed if no attempt can have an effect, and otherwise as unknown.
 
         Where the network duplicates messages that is never certain: a copy of a refused attempt may still arrive.
@@ -308,7 +308,7 @@ class Client:
             end(operation)
         self._end(request)
 
-    def _end(self, request: "Request") -> None:
+    def _end(self, request: Request) -> None:
         """End a request, and continue with the next batch or request."""
         request.has_ended = True
         if request is self._writing:

@@ -6,6 +6,7 @@ something (`Disk.end_at`), and each such operation can fail. Bits can flip on a 
 misdirected writes are not simulated.
 """
 
+import builtins
 import errno
 import os
 from collections import Counter
@@ -38,7 +39,7 @@ class Inode:
         """Changes that are visible and not yet durable."""
         self.is_directory = is_directory
 
-    def copy(self) -> "Inode":
+    def copy(self) -> Inode:
         """Return a copy, with the same unsynced changes."""
         twin = Inode(is_directory=self.is_directory)
         twin.visible = bytearray(self.visible)
@@ -55,7 +56,7 @@ class Inode:
 class DiskFile:
     """An open file; implements `storage.filesystem.File`."""
 
-    def __init__(self, disk: "Disk", inode: Inode, path: str) -> None:
+    def __init__(self, disk: Disk, inode: Inode, path: str) -> None:
         self._disk = disk
         self._inode = inode
         self._path = path
@@ -163,7 +164,7 @@ class Disk:
             raise self.error(errno.EISDIR if inode else errno.ENOENT, path)
         return DiskFile(self, inode, path)
 
-    def list(self, path: str = "") -> list[str]:
+    def list(self, path: str = "") -> builtins.list[str]:
         """Return the names in a directory, sorted."""
         prefix = f"{path}/" if path else ""
         found = (name[len(prefix) :] for name in self.visible if name.startswith(prefix))
@@ -263,7 +264,7 @@ class Disk:
                 content[at] = flipped
         return path
 
-    def after_kill(self) -> "Disk":
+    def after_kill(self) -> Disk:
         """Return the disk after a SIGKILL: all visible content remains, and unsynced changes stay unsynced."""
         # Each file is copied once, so that names which share a file still do. A removed name has None for its file.
         copies: dict[int, Inode] = {}
@@ -280,7 +281,7 @@ class Disk:
         ]
         return disk
 
-    def after_power_loss(self, kind: str, random: Random, *, keeps_sizes: bool = False) -> "Disk":
+    def after_power_loss(self, kind: str, random: Random, *, keeps_sizes: bool = False) -> Disk:
         """Return the disk after a power loss of one of the kinds `plan.POWER_FAULTS`.
 
         With `keeps_sizes`, a file that has grown keeps its size, with zeros where data is lost.
@@ -307,7 +308,7 @@ class Disk:
         disk.durable = dict(disk.visible)
         return disk
 
-    def _blank(self) -> "Disk":
+    def _blank(self) -> Disk:
         return Disk(self.name, self.hits)
 
     def _inodes(self) -> Iterable[Inode]:

@@ -115,13 +115,13 @@ class Durable:
             self._lost |= {each.id: each for each in self._entries if each.id not in found_ids}
         self.replace(image)
 
-    def copy(self) -> "Durable":
+    def copy(self) -> Durable:
         """Return the model of a copy of this directory."""
         twin = Durable(self.disk_id)
         twin.put_back(self, has_lost=False)
         return twin
 
-    def put_back(self, copy: "Durable", *, has_lost: bool) -> None:
+    def put_back(self, copy: Durable, *, has_lost: bool) -> None:
         """Become the model of a copy. With `has_lost`, the entries that the copy lacks are recorded as lost."""
         if has_lost:
             # The last entry may be covered by the snapshot. Then only its id is known, and its content is None.

@@ -81,7 +81,7 @@ class SimulatedGuard:
         *,
         random: Random,
         report: Callable[[dict[str, Any]], None],
-        predecessor: "SimulatedGuard | None",
+        predecessor: SimulatedGuard | None,
         broken: Container[str],
         checker: ScriptChecker,
     ) -> None:

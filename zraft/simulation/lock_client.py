@@ -50,7 +50,7 @@ FAULT_SHARE = 0.15
 
 Step = tuple[Kind, str, bytes] | float
 """A command or query for a machine; or how long to sleep, in milliseconds."""
-Program = Generator[Step, bytes | None, None]
+Program = Generator[Step, bytes | None]
 """A generator that yields steps, and is sent the answer to each; None if there is no answer."""
 
 

@@ -55,7 +55,7 @@ class Packet:
 
     __slots__ = ("addressee", "damaged", "done", "frames", "link", "network")
 
-    def __init__(self, network: "Network", link: Link, addressee: Name, frames: list[bytes], damaged: bool) -> None:
+    def __init__(self, network: Network, link: Link, addressee: Name, frames: list[bytes], damaged: bool) -> None:
         self.addressee = addressee
         self.network = network
         self.link = link

@@ -186,7 +186,7 @@ class SimulatedNode:
         process.wake()
         return None
 
-    def _recover(self) -> "Process":
+    def _recover(self) -> Process:
         """Recover the log and create a process, unless the planned fault prevents it."""
         fault = self.recovery_fault
         self.recovery_fault = ""

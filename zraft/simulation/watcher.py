@@ -98,7 +98,7 @@ class SimulatedWatcher:
             if reply.id <= self._last_closed_query:
                 return
             follow_up_query = self._queries.received(reply)
-        except (Unavailable, ProtocolError):
+        except Unavailable, ProtocolError:
             self._switch_node()
             return
         if follow_up_query is not None:

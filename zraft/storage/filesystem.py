@@ -1,5 +1,6 @@
 """The file system as storage uses it: the interface `FileSystem`, and `OsFileSystem` on the operating system."""
 
+import builtins
 import errno
 import os
 import stat
@@ -40,7 +41,7 @@ class FileSystem(Protocol):
     def open(self, path: str, *, create: bool = False) -> File:
         """Open for reading and writing; with `create`, the file must not exist yet (mode 0600)."""
 
-    def list(self, path: str = "") -> list[str]:
+    def list(self, path: str = "") -> builtins.list[str]:
         """Return the names in a directory, sorted."""
 
     def exists(self, path: str) -> bool:
@@ -164,7 +165,7 @@ class OsFileSystem:
             inherit_owner(Path(full_path))
         return file
 
-    def list(self, path: str = "") -> list[str]:
+    def list(self, path: str = "") -> builtins.list[str]:
         """Return the names in a directory, sorted."""
         return sorted(os.listdir(self._path(path)))
 

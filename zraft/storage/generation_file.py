@@ -5,7 +5,6 @@ Each disaster recovery (``zraft cluster recover``) begins a new *generation* of 
 
 from collections.abc import Callable
 from contextlib import closing
-from typing import TypeVar
 
 import msgspec
 
@@ -16,10 +15,8 @@ from zraft.storage.filesystem import FileSystem
 NAME = "generation.json"
 _DRAFT = f"{NAME}.part"
 
-Content = TypeVar("Content")
 
-
-def read(fs: FileSystem, decode: Callable[[bytes], Content]) -> Content | None:
+def read[Content](fs: FileSystem, decode: Callable[[bytes], Content]) -> Content | None:
     """Return the content of the file; None if there is none, because no recovery has ever affected this node.
 
     Raises

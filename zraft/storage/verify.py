@@ -582,7 +582,7 @@ class RecordChecker:
             report(offset, f"the snapshot goes back from {_format_id(self.base)} to {_format_id(mark.last)}")
         try:
             decode_membership(mark.membership)
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             report(offset, "a snapshot_mark whose membership cannot be read")
         self.base = mark.last
         self.log_start = max(self.log_start, mark.last.index + 1)
@@ -607,7 +607,7 @@ def _is_readable(entry: Entry) -> bool:
             return bool(decode_membership(entry.data).voters)
         if entry.kind == EntryKind.NOOP:
             return bool(_decode_ballot(entry.data).leader)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return False
     return entry.kind in _KINDS
 

@@ -13,7 +13,7 @@ end of the log, since a writer keeps no entries in memory.
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import NamedTuple, Self, TypeVar
+from typing import NamedTuple, Self
 
 import msgspec
 
@@ -46,7 +46,6 @@ from zraft.storage.segments import (
 from zraft.storage.snapshots import SnapshotFiles
 from zraft.storage.write_queue import DiskNews, Draft, Unsaved
 
-Result = TypeVar("Result")
 _NONE = EntryId(0, 0)
 """Stands for no entry."""
 
@@ -371,7 +370,7 @@ class Storage:
         while len(self.segments) > 1 and self.segments[1].first_index <= snapshot.last.index + 1:
             self._recycler.retire(self.segments.pop(0).serial)
 
-    def _with_snapshots(self, act: Callable[[], Result]) -> Result:
+    def _with_snapshots[Result](self, act: Callable[[], Result]) -> Result:
         """Return `act()`, which works on snapshots or on files that they made superfluous; a disk failure is final."""
         self._raise_failure()
         try:

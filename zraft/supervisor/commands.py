@@ -468,7 +468,7 @@ def _running_node(cluster: SupervisedCluster, request: Request) -> Generator[Wai
     return node
 
 
-def _stop_process(cluster: SupervisedCluster, node: ManagedNode) -> Generator[Wait, bool, None]:
+def _stop_process(cluster: SupervisedCluster, node: ManagedNode) -> Generator[Wait, bool]:
     """Stop a running node cleanly, and wait until its process has exited."""
     process = node.process
     node.stop(cluster.now_ms())
@@ -476,7 +476,7 @@ def _stop_process(cluster: SupervisedCluster, node: ManagedNode) -> Generator[Wa
     yield from _until(lambda: node.process is not process, limit_ms, f"{node.id} has not stopped yet")
 
 
-def _until_answered(cluster: SupervisedCluster, node: ManagedNode, request: Request) -> Generator[Wait, bool, None]:
+def _until_answered(cluster: SupervisedCluster, node: ManagedNode, request: Request) -> Generator[Wait, bool]:
     """Wait until a started node answers; raise `Unavailable` when it exits or does not answer in time."""
     since_ms = cluster.now_ms()
     cluster.poll_now()
@@ -488,7 +488,7 @@ def _until_answered(cluster: SupervisedCluster, node: ManagedNode, request: Requ
         raise Unavailable(f"{node.id} (pid {_pid(node)}) is running but does not answer yet")
 
 
-def _until(condition: Callable[[], bool], timeout_ms: float, error: str) -> Generator[Wait, bool, None]:
+def _until(condition: Callable[[], bool], timeout_ms: float, error: str) -> Generator[Wait, bool]:
     """Wait until `condition` holds; raise `Unavailable` with the message `error` at the timeout."""
     if not (yield Wait(condition, timeout_ms)):
         raise Unavailable(error)

@@ -310,13 +310,13 @@ def listens(endpoint: str) -> bool:
         else:
             host, _, port = address.rpartition(":")
             sockets.create_connection((host.strip("[]"), int(port)), timeout=1).close()
-    except (TimeoutError, BlockingIOError):
+    except TimeoutError, BlockingIOError:
         return True  # The backlog of the socket is full: a process is listening, but does not accept connections.
     except ConnectionRefusedError:  # macOS also says this for a full backlog. The listener holds the socket's lock.
         with suppress(OSError):
             return scheme == "ipc" and file_lock.is_held(f"{address}.lock")
         return False
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 

@@ -7,12 +7,10 @@ other thread of the node runs.
 import os
 from contextlib import suppress
 from struct import Struct
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+lazy import mmap
 
 from zraft.system.descriptors import nameless_file
-
-if TYPE_CHECKING:
-    import mmap
 
 VARIABLE = "_ZRAFT_CALL_RECORD"
 """The environment variable with the inherited descriptor. The underscore sets it apart from zraft's options."""
@@ -60,10 +58,8 @@ def inherited_descriptor() -> int | None:
     return None
 
 
-def mapped(fd: int | None) -> "mmap.mmap":
+def mapped(fd: int | None) -> mmap.mmap:
     """Return the memory of a record, and close its descriptor; for None, memory that is never read."""
-    import mmap  # noqa: PLC0415 - the guard starts faster without it
-
     if fd is None:
         return mmap.mmap(-1, _RECORD.size)
     record = mmap.mmap(fd, _RECORD.size)

@@ -3,6 +3,7 @@
 import os
 import select
 from contextlib import suppress
+lazy import tempfile
 
 _READ_BYTES = 256
 _GAP_MAX = 1_024
@@ -95,8 +96,6 @@ def nameless_file(label: str) -> int:
     """Return the descriptor of a new file without a name, in memory if the system can do that; raises OSError."""
     try:
         return int(getattr(os, "memfd_create")(label))  # noqa: B009 - not every system has it
-    except (AttributeError, OSError):
-        import tempfile  # noqa: PLC0415 - slow to import
-
+    except AttributeError, OSError:
         with tempfile.TemporaryFile() as file:
             return os.dup(file.fileno())

@@ -24,11 +24,10 @@ _followed: set[int] | None = None
 """Children and process groups; None unless `become_subreaper` has failed."""
 
 
-def may_have_children() -> bool:
-    """Return whether this process has a child, without reaping any; True where the system cannot tell."""
+def has_children() -> bool:
+    """Return whether this process has a child, without reaping any."""
     try:
-        if hasattr(os, "waitid"):  # macOS has it from Python 3.13 on.
-            os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:
         return False
     return True
@@ -164,6 +163,6 @@ def send(pid: int, number: int) -> bool:
     """Send a signal to a process, or to a group by its negative number; return whether it was delivered."""
     try:
         os.kill(pid, number)
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         return False
     return True

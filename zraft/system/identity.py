@@ -43,7 +43,7 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
         """Return a descriptor that is readable once the pid's process has ended; None if the system gives none."""
         try:
             return int(os.pidfd_open(self.pid))  # type: ignore[attr-defined, unused-ignore]
-        except (AttributeError, OSError):
+        except AttributeError, OSError:
             return None
 
 

@@ -5,7 +5,7 @@ try:
     import ctypes
 
     _library = ctypes.CDLL(None)
-except (ImportError, OSError):
+except ImportError, OSError:
     _library = None
 _PR_GET_CHILD_SUBREAPER = 37
 _ATTRIBUTES_LONGS = 32

@@ -1,6 +1,7 @@
 """Owners and modes of files. Some file systems keep neither, such as a Windows drive in WSL."""
 
 import os
+lazy from tempfile import NamedTemporaryFile
 
 
 def is_private(info: os.stat_result) -> bool:
@@ -13,8 +14,6 @@ def lacks_modes(directory: str | os.PathLike[str]) -> bool:
     try:
         if is_private(os.stat(directory)):
             return False
-        from tempfile import NamedTemporaryFile  # noqa: PLC0415 - most directories are private
-
         with NamedTemporaryFile(dir=directory, prefix=".zraft-") as probe:  # It asks for the mode 0600.
             return not is_private(os.stat(probe.name))
     except OSError:

@@ -1,17 +1,14 @@
 """Tells the threads of zraft from those of the program that uses it."""
 
-import sys
 import threading
 import weakref
 from collections.abc import Callable
 
-_own: "weakref.WeakSet[threading.Thread]" = weakref.WeakSet()
+_own: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
 
 def own_thread(name: str, target: Callable[..., object], *arguments: object) -> threading.Thread:
     """Return a daemon thread for zraft's own work, which `program_threads` leaves out."""
-    if sys.is_finalizing():  # Python 3.11 would wait for ever for the thread to start; later versions raise this too.
-        raise RuntimeError("cannot start a thread during interpreter shutdown")
     _own.add(thread := threading.Thread(target=target, args=arguments, name=name, daemon=True))
     return thread
 

@@ -4,6 +4,7 @@ import errno
 import os
 import signal
 import time
+lazy from threading import Thread
 
 from zraft.system import libc
 
@@ -36,8 +37,6 @@ def die_with_process(parent: int) -> None:
     The kernel's signal is no substitute where the parent has threads: it comes as soon as the thread that started this
     process ends.
     """
-    from threading import Thread  # noqa: PLC0415 - guard and keeper start faster without it
-
     Thread(target=_follow, args=(parent,), name="parent watch", daemon=True).start()
 
 

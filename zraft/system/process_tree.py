@@ -47,7 +47,7 @@ class SignalTo(StrEnum):
     """
 
     @classmethod
-    def of(cls, order: Mapping[str, object]) -> "SignalTo":
+    def of(cls, order: Mapping[str, object]) -> SignalTo:
         """Return what the order of a keeper or of an address holder asks for."""
         if order.get("signals_main"):
             return cls.MAIN
@@ -155,7 +155,7 @@ class ProcessTree:
             return []
         try:
             names = {procfs.status_fields(pid).get("Name", "") for pid in family.own_children()}
-        except (OSError, MemoryError):  # The names are only for a warning, so a shortage must not end the keeper.
+        except OSError, MemoryError:  # The names are only for a warning, so a shortage must not end the keeper.
             return []
         return sorted(names - {""})
 
@@ -239,7 +239,7 @@ class ProcessTree:
             else:
                 passes = procfs.executable_name(pid) in SHELLS
             return procfs.children(pid) if passes else []
-        except (OSError, MemoryError):  # In a shortage, the children get the signal once the shell has exited.
+        except OSError, MemoryError:  # In a shortage, the children get the signal once the shell has exited.
             return []
 
     def _signal(self, pids: list[int]) -> None:

@@ -9,7 +9,7 @@ class RunQueue:
     def __init__(self) -> None:
         try:
             self._descriptor: int | None = os.open("/proc/self/schedstat", os.O_RDONLY)
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             self._descriptor = None
 
     def waited_ms(self) -> float:

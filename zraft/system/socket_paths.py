@@ -9,6 +9,9 @@ import re
 import stat
 from collections.abc import Iterable
 from pathlib import Path
+lazy import pwd
+lazy import socket
+lazy from hashlib import sha256
 
 MOVED = "sockets-moved.txt"
 """The marker file in a directory that cannot hold private sockets."""
@@ -22,8 +25,6 @@ def is_moved(path: str) -> bool:
 
 def short_path(path: str) -> str:
     """Return the place of a socket in the private directory; raise ValueError if that is not private."""
-    from hashlib import sha256  # noqa: PLC0415 - loads OpenSSL, which most sockets do not need
-
     parent, name = os.path.split(path)
     directory = Path("/tmp", f"zraft-{sha256(os.fsencode(parent)).hexdigest()[:16]}")  # noqa: S108
     _check_owner(directory, Path(parent))
@@ -56,8 +57,6 @@ def _owner_of(directory: Path) -> int:
 
 
 def _user_name(uid: int) -> str:
-    import pwd  # noqa: PLC0415 - needed only after a mistake
-
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
@@ -79,8 +78,6 @@ def describe_unseen(endpoints: Iterable[str]) -> str:
 
 def is_listening(path: Path) -> bool:
     """Return whether a process listens at a socket file. Its lock file cannot tell, once ``/tmp`` was cleaned."""
-    import socket  # noqa: PLC0415 - clients start faster without it
-
     with socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)
         return probe.connect_ex(str(path)) in (0, errno.EAGAIN, errno.EINPROGRESS)  # The last two: a full backlog.

@@ -1,16 +1,12 @@
 """Inspects the threads of a process: their stacks, for diagnoses, and whether they keep the program alive."""
 
-import gc
 import inspect
-import operator
 import signal
 import sys
 import threading
 import traceback
-from collections.abc import Callable
 from itertools import pairwise
 from types import FrameType
-from typing import Any
 
 from zraft.system.own_threads import program_threads
 
@@ -18,23 +14,6 @@ Calls = dict[tuple[str, str], FrameType]
 """The frames of a stack, by module and function."""
 _THREAD_POOL = "concurrent.futures.thread"
 _PROCESS_POOL = "concurrent.futures.process"
-
-
-def current_frames() -> dict[int, FrameType]:
-    """Return the innermost frame of each thread, by the thread's id.
-
-    In Python 3.11, a garbage collection inside `sys._current_frames` can deadlock the whole process (CPython issue
-    106883). So the collector is off during that call. `map` runs the steps without bytecode between them, so that no
-    other thread can turn the collector on too early, or fork while it is off.
-    """
-    if not gc.isenabled():
-        return sys._current_frames()
-    steps: tuple[Callable[[], Any], ...] = gc.disable, sys._current_frames, gc.enable
-    try:
-        return dict([*map(operator.call, steps)][1])  # The result of the middle step.
-    except BaseException:  # An audit hook may forbid the call.
-        gc.enable()
-        raise
 
 
 def calls_in(frame: FrameType | None) -> Calls:

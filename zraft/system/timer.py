@@ -2,21 +2,23 @@
 
 import os
 import select
-import struct
+import sys
+from contextlib import suppress
 
-from zraft.system import libc
 from zraft.system.clock import CLOCK, boot_ms
 
 SLICE_MS = 100.0
 """The longest single wait on a system without kernel timers, and so the longest delay after a suspend."""
-_TFD_TIMER_ABSTIME = 1
 
 
 class BootTimer:
     """Ends a wait for descriptors at a time of `boot_ms`."""
 
     def __init__(self) -> None:
-        self._fd = libc.call("timerfd_create", CLOCK, os.O_CLOEXEC | os.O_NONBLOCK)
+        self._fd = -1
+        if sys.platform == "linux" and hasattr(os, "timerfd_create"):
+            with suppress(OSError):  # As in a sandbox; `wait` then waits in slices.
+                self._fd = os.timerfd_create(CLOCK, flags=os.TFD_NONBLOCK)
         self._at_ms: float | None = None
         self._is_armed = False
         """Whether the kernel has taken the last setting."""
@@ -31,10 +33,12 @@ class BootTimer:
             return
         # Zero would mean "never", so the earliest time is one nanosecond after boot.
         at_ns = 0 if at_ms is None else max(1, int(at_ms * 1e6))
-        # A struct itimerspec: no interval, and then the time in seconds and nanoseconds.
-        setting = struct.pack("@llll", 0, 0, *divmod(at_ns, 1_000_000_000))
         self._at_ms = at_ms
-        self._is_armed = libc.call("timerfd_settime", self._fd, _TFD_TIMER_ABSTIME, setting, None) == 0
+        self._is_armed = False
+        if sys.platform == "linux" and self._fd >= 0:
+            with suppress(OSError):  # As above.
+                os.timerfd_settime_ns(self._fd, flags=os.TFD_TIMER_ABSTIME, initial=at_ns)
+                self._is_armed = True
 
     def wait(self, poll: select.poll) -> list[tuple[int, int]]:
         """Wait until a descriptor of `poll` is ready or the timer fires; return the ready ones.

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from copy import copy
 from math import isfinite
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 
@@ -28,7 +28,6 @@ from zraft.machines.user.tracebacks import locate_error
 from zraft.machines.user.versions import check_for_new_cluster
 from zraft.raft.types import FEATURE_LEVEL, Membership
 
-Machine = TypeVar("Machine", bound=Replicated)
 _NODE = "n1"
 
 
@@ -36,7 +35,7 @@ class StateChanged(ZraftError, AssertionError):
     """A query, or a command that has refused, has changed the state."""
 
 
-def machine(kind: type[Machine]) -> Machine:
+def machine[Machine: Replicated](kind: type[Machine]) -> Machine:
     """Return an object with the methods of ``client.machine(kind)``, and a state of its own.
 
     It runs the class in memory, and reports these mistakes:
@@ -106,7 +105,7 @@ class _Node:
         """Carry out a call. If the class has refused it, the state must be unchanged; otherwise `_restart` follows."""
         try:
             answer = self._call(method, request)
-        except (InvalidRequest, StoreFull):
+        except InvalidRequest, StoreFull:
             self._require_same(method)
             raise
         except Exception as error:  # noqa: BLE001 - it becomes the cause, without the call's inputs
@@ -183,7 +182,7 @@ class _Method(RemoteMethod):
             future.set_exception(error)
         return future
 
-    def watch(self, /, *arguments: Any, **options: Any) -> "_Watch":
+    def watch(self, /, *arguments: Any, **options: Any) -> _Watch:
         """Return the answers of a query as commands of other threads change them."""
         request = self._watched(arguments, options)
         return _Watch(self._node, lambda: self._answer(request), self._read)

@@ -143,9 +143,8 @@ def cluster_of(frames: Sequence[bytes]) -> int | None:
     """Return the cluster that a message names, without checking it; None if it is too short."""
     if not frames or len(frames[0]) < _PREFIX.size:
         return None
-    cluster_id: int
     _magic, _version, _kind, cluster_id, _boot_id = _PREFIX.unpack_from(frames[0])
-    return cluster_id
+    return int(cluster_id)
 
 
 class Codec:
@@ -193,7 +192,7 @@ class Codec:
             return False
         return True
 
-    def of_sender(self, frames: Sequence[bytes]) -> "Codec":
+    def of_sender(self, frames: Sequence[bytes]) -> Codec:
         """Return a codec for the cluster that `frames` come from; `self` if that is this cluster."""
         cluster_id = cluster_of(frames)
         if cluster_id is None or cluster_id == self.cluster_id:

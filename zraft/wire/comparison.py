@@ -145,5 +145,5 @@ def read_order(data: bytes) -> DigestOrder | None:
     """Decode the data of a TICK entry; None if it orders nothing."""
     try:
         return _decode_order(data) if data else None
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         return None

@@ -23,7 +23,7 @@ class Confidential(str):
         made.public = public
         return made
 
-    def extended(self, end: str) -> "Confidential":
+    def extended(self, end: str) -> Confidential:
         """Return a copy with `end` appended to both the full and the public text."""
         return Confidential(self + end, self.public + end)
 

@@ -8,11 +8,9 @@ import functools
 import os
 import threading
 from collections.abc import Callable
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 import msgspec
-
-Decoded = TypeVar("Decoded")
 
 _preparing = threading.RLock()
 # Hold the lock during a fork, so that the child never inherits it from another thread.
@@ -28,20 +26,20 @@ def _prepared(annotation: Any) -> msgspec.msgpack.Decoder[Any]:
     return _decoders[annotation]
 
 
-def convert(value: object, kind: type[Decoded]) -> Decoded:
+def convert[Decoded](value: object, kind: type[Decoded]) -> Decoded:
     """Return `msgspec.convert` of a value."""
     _prepared(kind)
     return msgspec.convert(value, kind)
 
 
-def from_json(data: bytes, kind: type[Decoded]) -> Decoded:
+def from_json[Decoded](data: bytes, kind: type[Decoded]) -> Decoded:
     """Decode JSON to a type."""
     _prepared(kind)
     return msgspec.json.decode(data, type=kind)
 
 
 @overload
-def lazy_decoder(annotation: type[Decoded]) -> Callable[[Any], Decoded]: ...
+def lazy_decoder[Decoded](annotation: type[Decoded]) -> Callable[[Any], Decoded]: ...
 @overload
 def lazy_decoder(annotation: Any) -> Callable[[Any], Any]: ...
 def lazy_decoder(annotation: Any) -> Callable[[Any], Any]:

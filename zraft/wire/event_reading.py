@@ -12,15 +12,13 @@ that tracks pending cleanups must not; see `zraft.hooks.deciding.previous_runs`.
 """
 
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
 from zraft.wire.decoding import convert
 from zraft.wire.event_types import TYPES, Body, HookEvent, HookState, ViolationEvent
 from zraft.wire.events import RECORDED, Event
-
-Wanted = TypeVar("Wanted")
 
 
 class Decoded(NamedTuple):
@@ -35,7 +33,7 @@ class Decoded(NamedTuple):
         return happened_ms(self.event, self.body)
 
 
-def data_as(event: Event, struct: type[Wanted]) -> Wanted | None:
+def data_as[Wanted](event: Event, struct: type[Wanted]) -> Wanted | None:
     """Return the data of an event as this struct; None if it does not fit."""
     try:
         return convert(event.data, struct)

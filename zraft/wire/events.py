@@ -11,7 +11,7 @@ an answer.
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -30,7 +30,6 @@ EARLIER_OUTPUT = ("earlier_output",)
 """As the kinds of `requests.PastEvents`, this asks for an `EarlierOutput` in place of a page."""
 RECENT_MAX = 1_000
 """Events that a node keeps in memory for late subscribers, not counting the periodic kinds."""
-Made = TypeVar("Made", bound=Body)
 
 
 class Event(msgspec.Struct, frozen=True):
@@ -164,7 +163,7 @@ class Publisher:
         is_output = isinstance(body, HookEvent) and body.state == HookState.OUTPUT  # The node's log file has it.
         self._publish(KIND_OF[type(body)], lambda: data_of(body) | dict.fromkeys(nulls), may_record=not is_output)
 
-    def publish_made(self, struct: type[Made], make: Callable[[], Made]) -> None:
+    def publish_made[Made: Body](self, struct: type[Made], make: Callable[[], Made]) -> None:
         """Do the same as `publish`, but create the body only if it is needed, now or later."""
         self._publish(KIND_OF[struct], lambda: data_of(make()), may_record=True)
 

@@ -69,7 +69,7 @@ class Mark(msgspec.Struct, frozen=True):
         """
         return bool(self.stays_out_for) or self.rival > self.generation
 
-    def recovered(self, generation: Generation, members: Iterable[MemberHost]) -> "Mark":
+    def recovered(self, generation: Generation, members: Iterable[MemberHost]) -> Mark:
         """Return the mark after a recovery from this data directory, whose log has these members."""
         return Mark(generation, newest_hosts((*self.former, *self.rival_hosts, *members)), is_survivor=True)
 
@@ -78,7 +78,7 @@ class Mark(msgspec.Struct, frozen=True):
         return msgspec.json.format(msgspec.json.encode(self)) + b"\n"
 
     @classmethod
-    def decode(cls, data: bytes) -> "Mark":
+    def decode(cls, data: bytes) -> Mark:
         """Return the mark in a generation file; raises `msgspec.MsgspecError` or ValueError."""
         return from_json(data, cls)
 
@@ -111,7 +111,7 @@ class Side(msgspec.Struct, frozen=True):
     term: Term = 0
     """The term of its leader. Old data: 0 in generation files up to 0.17."""
 
-    def is_fork_of(self, other: "Side") -> bool:
+    def is_fork_of(self, other: Side) -> bool:
         """Return whether two sides have different leaders in one term of one generation."""
         is_same_term = self.term == other.term and self.term != 0
         return self.generation == other.generation and is_same_term and self.leader != other.leader

@@ -31,6 +31,7 @@ from zraft.wire.handshakes import Handshakes
 from zraft.wire.requests import Hello, OpenSession, Outcome, Reply, Request
 from zraft.wire.sockets import Socket, SocketFactory
 from zraft.wire.waiting import readable
+lazy from zraft.system.traffic import set_user_timeout, traffic_of
 
 ROUND_TRIP_MAX_S = 0.5
 """A connection on which nothing has arrived for so long counts as silent."""
@@ -158,8 +159,6 @@ class ConnectionWatch:
 
         With `delays`, that is the long timeout of `sockets.ON_TCP`; otherwise it is the socket's own.
         """
-        from zraft.system.traffic import set_user_timeout  # noqa: PLC0415 - as in `traffic`
-
         if self._descriptor is not None:
             limit_ms = sockets.ON_TCP[zmq.TCP_MAXRT] if delays else self.socket.get(zmq.TCP_MAXRT)
             set_user_timeout(self._descriptor, int(limit_ms))
@@ -168,8 +167,6 @@ class ConnectionWatch:
         """Return what the kernel knows about the connection of the last `take_reports`; no traffic if there is none."""
         if self._descriptor is None:
             return Traffic()
-        from zraft.system.traffic import traffic_of  # noqa: PLC0415 - commands need it only for a late answer
-
         return Traffic(*traffic_of(self._descriptor))
 
     def close(self) -> None:

@@ -22,6 +22,8 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import ExitStack, suppress
 from typing import Protocol
 from weakref import WeakKeyDictionary
+lazy import socket
+lazy from ipaddress import ip_address
 
 import zmq
 
@@ -173,8 +175,6 @@ def _answering(addresses: tuple[str, ...], port: str) -> list[str]:
 
     The attempts are staggered (RFC 8305).
     """
-    import socket  # noqa: PLC0415 - as in `look_up`
-
     tried: dict[Source, str] = {}
     with ExitStack() as probes:
         for address in addresses:
@@ -228,12 +228,12 @@ A process has several if it has several keys, and some may be refused.
 """
 shortcuts: dict[str, str] = {}
 """For endpoints of the nodes of this host: where they listen."""
-_awaiting_file: "WeakKeyDictionary[zmq.Socket[bytes], str]" = WeakKeyDictionary()
+_awaiting_file: WeakKeyDictionary[zmq.Socket[bytes], str] = WeakKeyDictionary()
 """The sockets whose ipc path does not exist yet."""
-_awaiting_shortcut: "WeakKeyDictionary[zmq.Socket[bytes], tuple[str, float]]" = WeakKeyDictionary()
+_awaiting_shortcut: WeakKeyDictionary[zmq.Socket[bytes], tuple[str, float]] = WeakKeyDictionary()
 """Sockets at whose shortcut no process has listened so far: that shortcut, and when to try it again."""
-_connections: "WeakKeyDictionary[zmq.Socket[bytes], _Connection]" = WeakKeyDictionary()
-_mistaken: "WeakKeyDictionary[zmq.Socket[bytes], float]" = WeakKeyDictionary()
+_connections: WeakKeyDictionary[zmq.Socket[bytes], _Connection] = WeakKeyDictionary()
+_mistaken: WeakKeyDictionary[zmq.Socket[bytes], float] = WeakKeyDictionary()
 """Sockets that have reached the wrong node, and when to connect each again."""
 
 
@@ -242,8 +242,6 @@ def look_up(name: str) -> tuple[str, ...]:
 
     This may take many seconds.
     """
-    import socket  # noqa: PLC0415 - most clusters have addresses, and commands start faster without it
-
     try:
         found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except UnicodeError:
@@ -261,8 +259,6 @@ def host_name(endpoint: str) -> str | None:
 
 def address_in(endpoint: str) -> str | None:
     """Return the address in an endpoint; None if it has a host name or a path."""
-    from ipaddress import ip_address  # noqa: PLC0415 - as in `look_up`
-
     try:
         return str(ip_address(endpoint.removeprefix("tcp://").rpartition(":")[0].strip("[]")))
     except ValueError:
@@ -348,7 +344,7 @@ def numeric(endpoint: str, wait_s: float = FIRST_WAIT_S) -> str | None:
     return next((with_address(endpoint, address) for address in host.addresses), None)
 
 
-def connect(socket: "zmq.Socket[bytes]", endpoint: str, wait_s: float = FIRST_WAIT_S) -> None:
+def connect(socket: zmq.Socket[bytes], endpoint: str, wait_s: float = FIRST_WAIT_S) -> None:
     """Connect a socket. If the name of the host is not known yet, `renew` connects it later."""
     if (shortcut := shortcuts.get(endpoint)) is not None:
         if _is_listening(shortcut):
@@ -373,8 +369,6 @@ def _is_listening(endpoint: str) -> bool:
 
     Its node may be down, or in a container with ports of its own.
     """
-    import socket  # noqa: PLC0415 - as in `look_up`
-
     host, _, port = endpoint.removeprefix("tcp://").rpartition(":")
     address = host.strip("[]")
     try:
@@ -386,7 +380,7 @@ def _is_listening(endpoint: str) -> bool:
         return False
 
 
-def _follow_file(socket: "zmq.Socket[bytes]") -> None:
+def _follow_file(socket: zmq.Socket[bytes]) -> None:
     """Wait for a socket file. The first start of its cluster may move it; see `zraft.config.socket_place`."""
     path = _awaiting_file[socket]
     if is_moved(path):
@@ -397,7 +391,7 @@ def _follow_file(socket: "zmq.Socket[bytes]") -> None:
         del _awaiting_file[socket]
 
 
-def _try_shortcut(socket: "zmq.Socket[bytes]") -> None:
+def _try_shortcut(socket: zmq.Socket[bytes]) -> None:
     """Move a socket to its shortcut if an attempt is due, and a process listens there now."""
     shortcut, due_at = _awaiting_shortcut[socket]
     if monotonic() < due_at:
@@ -409,7 +403,7 @@ def _try_shortcut(socket: "zmq.Socket[bytes]") -> None:
         _connections.pop(socket, None)
 
 
-def connect_again(socket: "zmq.Socket[bytes]") -> bool:
+def connect_again(socket: zmq.Socket[bytes]) -> bool:
     """Have `renew` replace a connection that has reached the wrong node, once its host has been looked up again.
 
     An address without a name may lead elsewhere next time too, through a proxy or a published port. Return whether
@@ -429,7 +423,7 @@ def connect_again(socket: "zmq.Socket[bytes]") -> bool:
     return socket not in _mistaken
 
 
-def try_another(socket: "zmq.Socket[bytes]") -> None:
+def try_another(socket: zmq.Socket[bytes]) -> None:
     """Connect a socket to the next address of its host at once, if that has several."""
     connection = _connections.get(socket)
     if connection is not None and len(addresses := connection.host.addresses) > 1:
@@ -437,7 +431,7 @@ def try_another(socket: "zmq.Socket[bytes]") -> None:
         _move(socket, _first_endpoint(connection))
 
 
-def renew(socket: "zmq.Socket[bytes]") -> None:
+def renew(socket: zmq.Socket[bytes]) -> None:
     """Connect a socket to the present address of its host, if that has a name.
 
     To be called often; it seldom has to do anything. The steps are:
@@ -472,12 +466,12 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
         _move(socket, preferred)
 
 
-def reconnect(socket: "zmq.Socket[bytes]") -> None:
+def reconnect(socket: zmq.Socket[bytes]) -> None:
     """End the connection of a socket, and connect it to the same address at once, with the options that it has now."""
     _move(socket, socket.get_string(zmq.LAST_ENDPOINT))
 
 
-def _move(socket: "zmq.Socket[bytes]", endpoint: str | None) -> None:
+def _move(socket: zmq.Socket[bytes], endpoint: str | None) -> None:
     """End the connection of a socket, if it has one, and connect it to an endpoint with an address, if there is one."""
     connection = _connections.get(socket)
     before = socket.get_string(zmq.LAST_ENDPOINT) if connection is None else connection.endpoint
@@ -506,7 +500,7 @@ def moved_to(endpoint: str, bound: str) -> str:
     return known[0] if known and bound not in known else ""
 
 
-def missing_address(socket: "zmq.Socket[bytes]") -> str:
+def missing_address(socket: zmq.Socket[bytes]) -> str:
     """Return why a socket has no address to connect to; empty if it has one."""
     connection = _connections.get(socket)
     if connection is None or connection.endpoint:

@@ -100,7 +100,7 @@ class Crashes(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """How long a ready run must last to end the crash loop."""
         return max(READY_AFTER_MS, 2 * self.longest_ms)
 
-    def after(self, run: Course) -> "Crashes":
+    def after(self, run: Course) -> Crashes:
         """Return the streak of crashes including `run`, as if that run ended now.
 
         A short, failed run extends the streak. A run that was ready, or has failed only after a long time, ends it.

@@ -68,7 +68,7 @@ class ScriptExit(NamedTuple):
     """Whether the hook is a service that is not restarted after an exit with 0, so that this is a failure too."""
 
     @classmethod
-    def of_event(cls, event: HookEvent) -> "ScriptExit | None":
+    def of_event(cls, event: HookEvent) -> ScriptExit | None:
         """Return the end that an event reports; None if the run is not over."""
         if not event.is_over:
             return None

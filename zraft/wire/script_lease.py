@@ -14,6 +14,7 @@ its end. In stored names and in JSON, "office" means the script lease.
 
 from enum import StrEnum, auto
 from typing import Annotated, NamedTuple
+lazy from hashlib import sha256
 
 import msgspec
 
@@ -280,8 +281,6 @@ class Claim(NamedTuple):
 
 def hash_secret(secret: bytes) -> bytes:
     """Return the hash of a secret, as the log entry of the lease contains it."""
-    from hashlib import sha256  # noqa: PLC0415 - loads OpenSSL, which clients do not need
-
     return sha256(secret).digest()
 
 
@@ -301,7 +300,7 @@ def decode_notice(data: bytes) -> Notice | None:
     """Decode an attached notice; None if it is invalid."""
     try:
         return _decode_notice(data)
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         return None
 
 
@@ -356,7 +355,7 @@ class LeaseState(msgspec.Struct):
         """Apply a SCRIPT_LEASE entry; return False if it is invalid, which all nodes decide in the same way."""
         try:
             change = read_entry(data)
-        except (msgspec.MsgspecError, ValueError):
+        except msgspec.MsgspecError, ValueError:
             return False
         if isinstance(change, ScriptLease):
             if change.term != term:

@@ -7,7 +7,9 @@ import stat
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from struct import Struct
-from typing import TYPE_CHECKING
+lazy import socket
+lazy from ipaddress import ip_address
+lazy from socket import EAI_AGAIN
 
 import zmq
 from zmq.backend import Socket as RawSocket
@@ -18,9 +20,8 @@ from zraft.system.modes import is_private
 from zraft.system.socket_paths import is_listening
 from zraft.wire import names
 from zraft.wire.codec import FRAME_BYTES_MAX
-
-if TYPE_CHECKING:
-    from zraft.files import Lock
+lazy from zraft.files import Lock, refuse_deleted
+lazy from zraft.system.ports import describe_holder
 
 Socket = zmq.Socket[bytes]
 SocketOptions = dict[int, int | bytes]
@@ -200,7 +201,7 @@ def reports(monitor: Socket) -> Iterator[tuple[int, int]]:
 _IPC = "ipc://"
 
 
-def bind(socket: zmq.Socket[bytes], endpoint: str, purpose: str = "socket") -> "Lock | None":
+def bind(socket: zmq.Socket[bytes], endpoint: str, purpose: str = "socket") -> Lock | None:
     """Bind `socket` to `endpoint`; keep the returned lock, if any, as long as the socket.
 
     A second bind to an ipc path would silently take it from the first socket. So each ipc endpoint has a lock file next
@@ -248,9 +249,6 @@ def own_address(endpoint: str, purpose: str) -> str:
     name = names.host_name(endpoint)
     if name is None:
         return endpoint
-    from ipaddress import ip_address  # noqa: PLC0415 - as in `names.look_up`
-    from socket import EAI_AGAIN  # noqa: PLC0415
-
     try:
         addresses = names.look_up(name)
     except OSError as error:
@@ -267,8 +265,6 @@ def own_address(endpoint: str, purpose: str) -> str:
 
 def is_own(address: str) -> bool:
     """Return whether this host has an address."""
-    import socket  # noqa: PLC0415 - as in `names.look_up`
-
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
             probe.bind((address, 0))
@@ -277,10 +273,8 @@ def is_own(address: str) -> bool:
     return True
 
 
-def _claim_ipc(path: Path, endpoint: str, purpose: str) -> "Lock":
+def _claim_ipc(path: Path, endpoint: str, purpose: str) -> Lock:
     """Prepare the directory of an ipc endpoint, and return its lock; raise `ConfigError` if it cannot be used."""
-    from zraft.files import Lock, refuse_deleted  # noqa: PLC0415 - clients bind nothing, and start faster without it
-
     directory = path.parent
     try:
         refuse_deleted(directory)
@@ -322,8 +316,6 @@ def _check_path(path: Path, endpoint: str, purpose: str) -> None:
 def _why(error: zmq.ZMQError, endpoint: str, purpose: str) -> str:
     """Return the message for a failed bind, with the fix."""
     if error.errno == errno.EADDRINUSE:
-        from zraft.system.ports import describe_holder  # noqa: PLC0415 - needed only after this error
-
         host, _, port = endpoint.partition("://")[2].rpartition(":")
         port_user = describe_holder(host.strip("[]"), int(port)) if port.isdecimal() else ""
         fix = "stop that one, or configure another port"

@@ -17,7 +17,7 @@ class Voters(NamedTuple):
     learners: tuple[NodeId, ...] = ()
 
     @classmethod
-    def told_by(cls, status: Status) -> "Voters":
+    def told_by(cls, status: Status) -> Voters:
         """Return the membership in effect at one node; without voters if its version does not report them."""
         voters = {*status.voters, *status.outgoing}
         learners = tuple(name for name in status.members if name not in voters)

@@ -72,7 +72,7 @@ class Book:
                 continue
         return other
 
-    def restored(self) -> "Book":
+    def restored(self) -> Book:
         """Return a catalog restored from a snapshot of this one, in place of other records."""
         other = Book(self.bounds)
         other.broker(0)

@@ -30,7 +30,7 @@ class AssumedStop:
         self._told: set[tuple[NodeId, int, Term]] = set()
 
     @classmethod
-    def given(cls, config: Config, node: NodeId) -> "AssumedStop":
+    def given(cls, config: Config, node: NodeId) -> AssumedStop:
         """Give the leader the word; raise `InvalidRequest` unless the job waits for this node."""
         names = [each.id for each in config.nodes]
         if node not in names:

@@ -2,16 +2,13 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from zraft.client.observe.ready_wait import POLL_S, Statuses
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 
-Result = TypeVar("Result")
 
-
-def poll(config: Config, take: Callable[[Config, Statuses], Result | None]) -> Result:
+def poll[Result](config: Config, take: Callable[[Config, Statuses], Result | None]) -> Result:
     """Pass each result of `ask_all` to `take`, until that returns something other than None; return that."""
     while True:
         config, statuses = ask_all(config)

@@ -45,7 +45,7 @@ class PowerOff(NamedTuple):
     """How the hook has failed, such as ``exit code 1``."""
 
     @classmethod
-    def of(cls, run: HookRun) -> "PowerOff":
+    def of(cls, run: HookRun) -> PowerOff:
         """Return the end of a recorded run."""
         if run.ended is None:
             return cls(run.target, PowerOffResult.UNFINISHED)
@@ -57,7 +57,7 @@ class PowerOff(NamedTuple):
         return cls.of_end(run.target, end, target_answered=run.target_answered)
 
     @classmethod
-    def of_end(cls, target: NodeId, end: ScriptExit, *, target_answered: bool) -> "PowerOff":
+    def of_end(cls, target: NodeId, end: ScriptExit, *, target_answered: bool) -> PowerOff:
         """Return what an exit of the hook means."""
         if end.result is Result.FAILED:
             return cls(target, PowerOffResult.FAILED, end.describe())

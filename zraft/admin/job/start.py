@@ -71,7 +71,7 @@ def start_job(
     return await_start(config, StartWait(began, timeout_s, watch_s, note, done=done, progress=progress), assumed)
 
 
-def await_start(config: Config, wait: "StartWait", assumed: AssumedStop | None = None) -> JobState:
+def await_start(config: Config, wait: StartWait, assumed: AssumedStop | None = None) -> JobState:
     """Ask the nodes until `wait` is over."""
 
     def take(config: Config, statuses: Statuses) -> JobState | None:

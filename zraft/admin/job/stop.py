@@ -85,13 +85,13 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
         was_complete = before.stop is not None and before.stop.awaits is None
         has_asked = clean_up_standbys(config, None if was_complete else before.facts.lease.node, wait.until)
         return _await_proof(config, wait) if has_asked else stopped
-    except (StopEnded, ClusterReplaced):
+    except StopEnded, ClusterReplaced:
         raise
     except ZraftError as error:
         raise ZraftError(f"{error}. {STAYS_STOPPED}") from error
 
 
-def _await_proof(config: Config, wait: "ProofWait", *, may_finish: bool = False) -> Stopped:
+def _await_proof(config: Config, wait: ProofWait, *, may_finish: bool = False) -> Stopped:
     """Poll the leader until the stop is proved. With `may_finish`, also follow the job during its stop grace."""
     with closing(LeaderClient(Topology.of(config), _ANSWER_S)) as leader:
         while True:
@@ -113,7 +113,7 @@ def _await_proof(config: Config, wait: "ProofWait", *, may_finish: bool = False)
             time.sleep(POLL_S)  # Only a read can confirm that the stop still stands.
 
 
-def _follow_finish(config: Config, wait: "ProofWait") -> None:
+def _follow_finish(config: Config, wait: ProofWait) -> None:
     """Ask the nodes how far a finishing job has come, and have that reported."""
     _, statuses = ask_all(config)
     wait.finish.take(statuses, monotonic())

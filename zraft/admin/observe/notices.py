@@ -78,7 +78,7 @@ class Sight(NamedTuple):
         """The part whose change is worth a message."""
         return self.verdict.level, self.node, self.stage is Stage.GONE, self.faulty.nodes
 
-    def is_news_after(self, earlier: "Sight") -> bool:
+    def is_news_after(self, earlier: Sight) -> bool:
         """Return whether the state has changed, or a node that was only unfit has gone down.
 
         The reverse is no news, since a node that comes back is unfit until its check has passed.

@@ -9,6 +9,8 @@ from pathlib import Path
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, Unavailable
 from zraft.signals import MonitorSignals
+lazy from zraft.discovery.finding import located
+lazy from zraft.discovery.resolver import resolver_of
 
 _CHECK_EVERY_S = 0.2
 
@@ -48,9 +50,6 @@ def awaited(config: Config, say: Callable[[str], None] = say_waiting) -> Config 
     """
     if config.discovery.dns is None:
         return config
-    from zraft.discovery.finding import located  # noqa: PLC0415 - most clusters list their nodes
-    from zraft.discovery.resolver import resolver_of  # noqa: PLC0415
-
     resolver = resolver_of(config)
     lookup = None
     last_reason = ""

@@ -11,6 +11,7 @@ import typer
 from zraft.cli.common import durations
 from zraft.config.job.definition import Mode
 from zraft.config.job.edit import JobEdit
+lazy from zraft.job.flags import parse_flags
 
 LeaderScript = Annotated[
     str | None,
@@ -189,8 +190,6 @@ class JobFlags(NamedTuple):
 
     def edit(self, job: Sequence[str] | None, run_directory: Path | None) -> JobEdit:
         """Return what they define together with the words of ``-- CMD``; raise `ConfigError` if they are invalid."""
-        from zraft.job.flags import parse_flags  # noqa: PLC0415 - `job status` starts faster without it
-
         return parse_flags(
             leader=self.leader_script,
             follower=self.follower_script,

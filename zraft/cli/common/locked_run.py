@@ -191,7 +191,7 @@ def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:
             return lock.join(b"", None if until == inf else max(0.0, until - time.monotonic()), given_up) is not None
         except ClusterReplaced:
             raise
-        except (Unavailable, OutcomeUnknown, SessionExpired):
+        except Unavailable, OutcomeUnknown, SessionExpired:
             # Only a waiter that has been in the queue before outlasts an outage.
             if not lock.has_joined or time.monotonic() >= until or given_up.is_set():
                 raise

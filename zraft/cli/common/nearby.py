@@ -20,6 +20,7 @@ from zraft.config.endpoints import is_private
 from zraft.config.places import CHECKOUT, FILE, LOCK, run_directory
 from zraft.errors import ConfigError
 from zraft.text import one_line
+lazy from zraft.supervisor.control import listens
 
 _SHIPPED_CHECKSUM = 0xF66BA7B3
 """CRC-32 of the settings in the checkout's file as it is shipped. There is no unedited copy to compare it with."""
@@ -96,8 +97,6 @@ def start_command(settings: Config) -> str:
 
 def _runs_here(settings: Config) -> bool:
     """Return whether a process listens for the supervisor, or for a node that only this host can reach."""
-    from zraft.supervisor.control import listens  # noqa: PLC0415 - most commands need no supervisor
-
     # `is_private` selects the endpoints that only this host can reach.
     return any(map(listens, (settings.supervisor.control, *filter(is_private, (n.client for n in settings.nodes)))))
 

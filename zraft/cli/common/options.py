@@ -134,7 +134,7 @@ def since_ms(text: str | None) -> int:
         return 0
     try:
         return times.since(text, time.time_ns() // 1_000_000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ConfigError(
             f"--since: {text!r} is no time; write 2026-01-31T12:00Z, 02:00, or how long ago: 90s, 10m, 2h, 1d"
         ) from None

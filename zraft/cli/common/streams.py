@@ -10,6 +10,7 @@ import select
 import sys
 from contextlib import suppress
 from typing import TextIO
+lazy from textwrap import fill
 
 from zraft.named_files import WholeOutput
 from zraft.system import journal
@@ -90,8 +91,6 @@ def _wrapped(text: str, stream: TextIO) -> str:
     columns = os.get_terminal_size(stream.fileno()).columns if stream.isatty() else 0
     if columns < _COLUMNS_MIN or len(text) <= columns:
         return text
-    from textwrap import fill  # noqa: PLC0415 - commands start faster without it
-
     indent = " " * (len(text) - len(text.lstrip(" ")) + 2)
     glued = re.sub(_COMMAND, lambda command: command[0].replace(" ", _GLUE), text)
     lines = fill(glued, columns, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)

@@ -37,6 +37,7 @@ from zraft.errors import ConfigError, Unavailable
 from zraft.named_files import STANDARD
 from zraft.system.socket_paths import describe_unseen
 from zraft.wire.requests import Hello
+lazy from zraft.admin.observe.health import node_here
 
 _PROBE_S = 0.4
 
@@ -232,8 +233,6 @@ def local_node(settings: Config, option: Path | None, node: str | None) -> str |
     if node is None and settings.discovery.dns is not None:
         return None
     if node is None and len(settings.nodes) > 1:
-        from zraft.admin.observe.health import node_here  # noqa: PLC0415 - few commands need it
-
         return node_here(settings)
     return listed_node(settings, option, node and resolve_role(settings, node))
 

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Sequence
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import typer
 
@@ -17,15 +17,14 @@ OneTerm = Annotated[
 ]
 Last = Annotated[int | None, typer.Option("--last", min=0, max=NUMBER_MAX, metavar="N", help="Show only the newest N.")]
 Since = Annotated[str | None, typer.Option("--since", metavar="TIME", help=SINCE_HELP)]
-Found = TypeVar("Found")
 
 
-def newest(found: Sequence[Found], last: int | None) -> Sequence[Found]:
+def newest[Found](found: Sequence[Found], last: int | None) -> Sequence[Found]:
     """Return the last items, or all."""
     return found if last is None else found[max(0, len(found) - last) :]
 
 
-def print_terms(
+def print_terms[Found](
     found: Sequence[Found],
     term: int | None,
     as_keys: Callable[[Found], dict[str, Any]] | None,

@@ -1,19 +1,18 @@
 """Commands and groups whose help and usage errors are the same with every version of typer."""
 
 import re
-from math import isnan
 from typing import Any
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 
 from zraft.cli.common import durations, option_groups
-from zraft.cli.common.mistakes import JOB_USAGE, NOT_NAN
+from zraft.cli.common.mistakes import JOB_USAGE
 from zraft.cli.common.options import NUMBER_MAX
 from zraft.errors import ConfigError
 
-# The base class of all errors that typer raises about the command line. It comes from click, of which newer versions of
-# typer contain a copy. So it cannot be imported by one name, and is looked up among the bases of `BadParameter`.
+# The base class of all errors that typer raises about the command line. It has no public name, so it is looked up
+# among the bases of `BadParameter`.
 CommandLineError: type[Any] = next(kind for kind in typer.BadParameter.__mro__ if kind.__base__ is Exception)
 _EXAMPLES = re.compile(r"\n\nExamples(:|\n-+)\n+")
 """The heading of the examples in a help, with a colon, or underlined as in other docstrings."""
@@ -25,15 +24,6 @@ class Command(TyperCommand):
     def __init__(self, *arguments: Any, **keywords: Any) -> None:
         super().__init__(*arguments, **keywords)
         self.help = self.help and _with_examples_kept(self.help)
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Parse the words, and refuse nan, which is in every range for typer before 0.29."""
-        rest = super().parse_args(ctx, args)
-        parameters: list[Any] = self.params
-        for each in parameters:
-            if isinstance(value := ctx.params.get(each.name), float) and isnan(value):
-                raise typer.BadParameter(NOT_NAN, ctx, each)
-        return rest
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         """Return the words of the usage line that follow the command."""
@@ -145,4 +135,4 @@ def _option_row(option: Any, context: Any) -> tuple[str, str]:
     """Return the two columns of the help for an option: its names, and its description."""
     names, text = option.get_help_record(context)
     text = re.sub(rf"(\d+)<=x<={NUMBER_MAX}", r"x>=\1", text)  # Nobody comes near that limit.
-    return names, text.replace("\\[", "[")  # Typer 0.15 escapes it for rich, also in plain help.
+    return names, text

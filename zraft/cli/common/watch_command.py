@@ -9,7 +9,7 @@ import signal
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import zmq
 
@@ -21,8 +21,6 @@ RETRY_LOWER_MS = 1_000
 """The first pause before a failed command runs again. It doubles with each failure."""
 RETRY_UPPER_MS = 30_000
 """The longest such pause."""
-News = TypeVar("News")
-"""A change that the watch has seen, and for which the command must run."""
 
 
 def now_ms() -> float:
@@ -41,8 +39,8 @@ class Occasion(NamedTuple):
     """The environment variables that describe the change to the command."""
 
 
-class RunSchedule(Generic[News]):
-    """Decides when the command runs, and for which news; no I/O.
+class RunSchedule[News]:
+    """Decides when the command runs, and for which news, that is, changes that the watch has seen; no I/O.
 
     The caller reports all news (`changed`) and the end of each run (`ended`), and starts the command when
     `next` returns some.

@@ -3,13 +3,13 @@
 Most text is ASCII. rich is slow to load, so only other text loads it.
 """
 
+lazy from rich.cells import cell_len, set_cell_size
+
 
 def width_of(text: str) -> int:
     """Return how many columns a line takes."""
     if text.isascii():
         return len(text)
-    from rich.cells import cell_len  # noqa: PLC0415 - rich is slow to load
-
     return cell_len(text)
 
 
@@ -24,7 +24,5 @@ def _cut(text: str, width: int) -> str:
     """Return the longest beginning of `text` that fits into `width` columns."""
     if text.isascii():
         return text[:width]
-    from rich.cells import set_cell_size  # noqa: PLC0415 - rich is slow to load
-
     cut = set_cell_size(text, width)
     return cut if text.startswith(cut) else cut[:-1]  # rich puts a blank in place of half a wide character.

@@ -8,6 +8,14 @@ from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config
 from zraft.errors import ConfigError
+lazy from zraft.admin.job.kills import Kills
+lazy from zraft.admin.observe import drift
+lazy from zraft.client.transport.status import ask_all
+lazy from zraft.cluster.job.reload import Reload, after_starts
+lazy from zraft.cluster.job.unapplied import unapplied_edits
+lazy from zraft.cluster.local_records import LocalRecords
+lazy from zraft.cluster.run_directory import with_recorded_control
+lazy from zraft.config.environment import read_text
 
 
 def reload(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
@@ -19,15 +27,6 @@ def reload(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
 
     Exit code 1: a node still has the old job. Exit code 2: nothing was changed, for example since the file is invalid.
     """
-    from zraft.admin.job.kills import Kills  # noqa: PLC0415 - the other commands start faster without these
-    from zraft.admin.observe import drift  # noqa: PLC0415
-    from zraft.client.transport.status import ask_all  # noqa: PLC0415
-    from zraft.cluster.job.reload import Reload, after_starts  # noqa: PLC0415
-    from zraft.cluster.job.unapplied import unapplied_edits  # noqa: PLC0415
-    from zraft.cluster.local_records import LocalRecords  # noqa: PLC0415
-    from zraft.cluster.run_directory import with_recorded_control  # noqa: PLC0415
-    from zraft.config.environment import read_text  # noqa: PLC0415
-
     settings = with_recorded_control(client_config(config_file, strict=True))
     note_which(settings, config_file)
     if not settings.path:

@@ -5,6 +5,7 @@ from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
 from zraft.cli.job.set import Force
 from zraft.config.job.edit import NONE, JobEdit
 from zraft.job.state.runs import has_job
+lazy from zraft.cli.job.editor import Editor
 
 
 def remove(
@@ -23,8 +24,6 @@ def remove(
 
     Exit code 1: the change is saved, but a node still has the job, so its service may be up.
     """
-    from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
-
     editor = Editor(file_to_change(directory, config_file), directory, dry_run=dry_run, as_json=as_json, force=force)
     # `NONE` is the word "none", with which a flag of `job set` removes a part of the job.
     edit = JobEdit(leader=NONE, follower=NONE, check=NONE, stop=NONE, power_off=NONE, resets_grace=True)

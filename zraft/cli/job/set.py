@@ -11,6 +11,7 @@ from zraft.cli.common.usage import job_of
 from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
 from zraft.cli.job.restart import Watch
 from zraft.errors import ConfigError
+lazy from zraft.cli.job.editor import Editor
 
 Force = Annotated[bool, typer.Option("--force", help="Save the change even if a node of this host does not answer.")]
 
@@ -53,8 +54,6 @@ def set_job(
       zraft job set --leader-mode oneshot \
           --leader-script ./start.sh --follower-script ./stop.sh
     """
-    from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
-
     if watch is not None and not wait:
         raise ConfigError("--watch needs --wait")
     file = file_to_change(directory, config_file)

@@ -13,6 +13,8 @@ from zraft.config.loading import load_file_alone
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.job import bundled
+lazy from zraft.job.saved_job import shown, values_of
+lazy from zraft.job.set_line import set_line
 
 _JSON_DEFAULTS = {"leader": None, "follower": None, "check": None, "floating_ips": (), "path": None, "program": None}
 """The keys that ``--json`` always prints, with their values if they are not set."""
@@ -26,9 +28,6 @@ def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: A
 
     Of the job's variables, only the names are printed. The cluster need not run; zraft job status shows what runs.
     """
-    from zraft.job.saved_job import shown, values_of  # noqa: PLC0415 - the other commands start faster without it
-    from zraft.job.set_line import set_line  # noqa: PLC0415
-
     settings = load_file_alone(str(file_to_read(directory, config_file).absolute()))
     try:
         record = JobRecord.of(settings)

@@ -36,6 +36,7 @@ from zraft.machines.kv.commands import (
     printable,
 )
 from zraft.named_files import make_private, standard_input
+lazy from zraft.cli.kv import follow, transfer
 
 app = typer.Typer(help="Read and write the key-value store.", add_completion=False, no_args_is_help=True)
 
@@ -238,8 +239,6 @@ def export(
 
     Exit code 3: the export is incomplete, and zraft kv import refuses it.
     """
-    from zraft.cli.kv import transfer  # noqa: PLC0415 - a command is imported when it is used
-
     with _client(config_file, timeout, None) as client, _compacted_as_wrong_argument():
         transfer.export(client, _raw(prefix), revision)
 
@@ -274,8 +273,6 @@ def import_file(
     Exit codes: 2 FILE is wrong, or 3 the cluster is unavailable, and nothing was written; 4 an outage stopped it; 6 the
     store is full.
     """
-    from zraft.cli.kv import transfer  # noqa: PLC0415 - as above
-
     with _client(config_file, timeout, None) as client:
         done = transfer.import_file(client, file, named, with_leased=leased, ttl_keys=ttl_keys)
     text = f"imported {transfer.keys_text(done.imported)} (format: {done.format})"
@@ -346,8 +343,6 @@ def watch(
 
     No change is left out, and only a retry repeats one, also if nodes fail.
     """
-    from zraft.cli.kv import follow  # noqa: PLC0415 - as above
-
     if prefix and end is not None:
         raise ConfigError("--prefix and --end both say which keys to watch; give one of them")
     if prefix:

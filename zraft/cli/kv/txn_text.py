@@ -177,7 +177,7 @@ def _character(code: str) -> bytes:
         if code[0] in "uU":
             return chr(int(code[1:], 16)).encode()
         return bytes([int(code[1:], 16) if code[0] == "x" else int(code, 8)])
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ConfigError(f"\\{code}: there is no such character; write \\\\ for a backslash") from None
 
 

@@ -14,6 +14,7 @@ from zraft.errors import ZraftError
 from zraft.monitor import drill
 from zraft.monitor.model import Scene
 from zraft.monitor.node_row import NodeRow
+lazy from zraft.client.client import Client
 
 WRITE_KEY = "W"
 
@@ -68,8 +69,6 @@ class Controls:
 
     def _write(self, stop: Event) -> None:
         """Write demo keys until `stop` is set."""
-        from zraft.client.client import Client  # noqa: PLC0415 - the screen starts faster without it
-
         with Client(self._config) as client:
             while not stop.is_set():
                 try:

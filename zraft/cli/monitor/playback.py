@@ -87,7 +87,7 @@ def play(
     arrivals: Sequence[Arrival],
     names: Sequence[NodeId],
     player: Player,
-    prints: "Callable[[int], EventPrinter] | None",
+    prints: Callable[[int], EventPrinter] | None,
     *,
     only: Sequence[NodeId] = (),
     once: bool = False,

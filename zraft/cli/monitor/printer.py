@@ -105,7 +105,7 @@ def lost_notice(node: NodeId, count: int) -> str:
     return f"({count} events of {node} were lost)"
 
 
-def line_printer(*, as_json: bool) -> "Callable[[int], EventPrinter]":
+def line_printer(*, as_json: bool) -> Callable[[int], EventPrinter]:
     """Return a function that makes an `EventPrinter`, given the length of the longest node name."""
     if as_json:
         return lambda width: EventPrinter(event_as_json, lambda _: True)

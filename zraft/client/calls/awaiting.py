@@ -25,18 +25,18 @@ from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.future import QuickFuture, Wakeup
 from zraft.client.calls.mailbox import Mailbox
-from zraft.client.calls.operations import Parameters, Program, Result, Wait, Work, described
+from zraft.client.calls.operations import Program, Wait, Work, described
 from zraft.machines.kv.commands import User
 
 
-def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":
+def _submitted[Result](caller: Caller, call: Call[Result]) -> asyncio.Future[Result]:
     """Send a call, for the gateway's current user if there is one; return an asyncio future of its result."""
     if (user := on_behalf.USER.get()) is not None:
         on_behalf.name_user(call, user)
     return Mailbox.here().awaitable(caller.submit(call))
 
 
-def start_before_writes(caller: Caller, program: Program[Result]) -> Future[Result]:
+def start_before_writes[Result](caller: Caller, program: Program[Result]) -> Future[Result]:
     """Start a program that yields only queries, and return at once; the future gets its result or its error.
 
     The client's later writes and reads wait for the answer to the first query, so keep that query cheap. Callbacks
@@ -48,7 +48,7 @@ def start_before_writes(caller: Caller, program: Program[Result]) -> Future[Resu
     return outcome
 
 
-def _advance(
+def _advance[Result](
     caller: Caller, program: Program[Result], user: User | None, outcome: Future[Result], answered: Future[Any] | None
 ) -> None:
     """Resume a background program with the outcome of its `answered` query, and send the next query that it yields.
@@ -76,11 +76,8 @@ def _advance(
         query.add_done_callback(functools.partial(_advance, caller, program, user, outcome))
 
 
-async def wait_at_most(awaited: "asyncio.Future[Any]", seconds: float) -> None:
-    """Wait until a future is done, or cancel it after `seconds`; also while a test has frozen the event loop's clock.
-
-    `asyncio.timeout` cancels the waiting task, and before Python 3.11.3 it may let that cancellation escape.
-    """
+async def wait_at_most(awaited: asyncio.Future[Any], seconds: float) -> None:
+    """Wait until a future is done, or cancel it after `seconds`; also if a test has frozen the loop's clock."""
     is_frozen = type(time.monotonic) is not BuiltinFunctionType  # A test has patched the clock.
     try:
         if is_frozen:
@@ -91,7 +88,7 @@ async def wait_at_most(awaited: "asyncio.Future[Any]", seconds: float) -> None:
         awaited.cancel()
 
 
-async def _wait_by_thread(awaited: "asyncio.Future[Any]", seconds: float) -> None:
+async def _wait_by_thread(awaited: asyncio.Future[Any], seconds: float) -> None:
     """Wait at most `seconds` for a future, timed by a thread instead of the event loop's clock."""
     expired = Wakeup()
     timer = threading.Timer(min(seconds, threading.TIMEOUT_MAX), expired.ring)
@@ -113,7 +110,7 @@ async def _wait(wait: Wait) -> Any:
     return None if awaited.cancelled() else awaited.result()
 
 
-async def perform(caller: Caller, work: Work[Result] | Wait) -> Any:
+async def perform[Result](caller: Caller, work: Work[Result] | Wait) -> Any:
     """Run a call, a wait or a program in this task, and return its result. Cancelling withdraws an unsent call."""
     if isinstance(work, Call):
         return await _submitted(caller, work)
@@ -135,12 +132,12 @@ async def perform(caller: Caller, work: Work[Result] | Wait) -> Any:
             outcome = error
 
 
-async def call(method: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
+async def call[Result](method: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
     """Await a bound `operation` of the blocking client, such as ``client.kv.get``, and return its result."""
     return cast(Result, await perform(cast(Any, method).__self__._caller, described(method)(*arguments, **options)))
 
 
-def awaited(
+def awaited[**Parameters, Result](
     blocking: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
     """Turn an `operation` into a coroutine method, for a class that keeps the blocking object in `_part`."""
@@ -155,7 +152,7 @@ def awaited(
     return method
 
 
-def threaded(
+def threaded[**Parameters, Result](
     blocking: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
     """Turn any other blocking method into a coroutine method, which calls it on `_part` in a thread."""

@@ -15,7 +15,7 @@ from contextlib import closing
 from typing import Any, cast
 
 from zraft.client.calls.call import Call
-from zraft.client.calls.operations import Result, Wait, Work
+from zraft.client.calls.operations import Wait, Work
 from zraft.client.calls.submitted import SubmittedWrites, report_with
 from zraft.client.patterns.servers import warn_of_uwsgi
 from zraft.client.transport.connection import Connection, closed_error
@@ -149,12 +149,12 @@ class Caller:
         assert connection.topology is not None, "known without a topology"
         return connection.topology.present()
 
-    def submit(self, call: Call[Result]) -> Future[Result]:
+    def submit[Result](self, call: Call[Result]) -> Future[Result]:
         """Send a call, and return its future at once."""
         # This is `self.connection.submit(call)`, with two function calls less in the usual case.
         return (self._by_process.get(this_process()) or self._own()).connection.submit(call)
 
-    def submit_for_program(self, call: Call[Result]) -> Future[Result]:
+    def submit_for_program[Result](self, call: Call[Result]) -> Future[Result]:
         """Send a call whose future the program gets. If it is a write, `close` waits for it and reports its error."""
         own = self._by_process.get(this_process()) or self._own()
         if call.source is not None:
@@ -169,11 +169,11 @@ class Caller:
             writes.unfinished.discard(call)
             raise
 
-    def wait(self, future: Future[Result]) -> Result:
+    def wait[Result](self, future: Future[Result]) -> Result:
         """Wait for a future of this client and return its result."""
         return cast(Result, self.connection.wait(future))
 
-    def perform(self, work: Work[Result]) -> Result:
+    def perform[Result](self, work: Work[Result]) -> Result:
         """Run a `Call` or a multi-step `Program` in the calling thread, and return its result."""
         connection = self.connection
         if isinstance(work, Call):
@@ -228,7 +228,7 @@ class Caller:
         if finishes_writes and error is not None:
             raise error
 
-    def __reduce__(self) -> tuple[type["Caller"], tuple[Any, ...]]:
+    def __reduce__(self) -> tuple[type[Caller], tuple[Any, ...]]:
         return Caller, self._arguments()
 
     def _arguments(self) -> tuple[Topology | None, list[str], float, float, Keyring | None]:

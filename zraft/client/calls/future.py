@@ -15,11 +15,10 @@ from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from threading import Condition
-from typing import Any, TypeVar
+from typing import Any
 
 from zraft.system.own_threads import own_thread
 
-Result = TypeVar("Result")
 # The states of a future in the standard library, whose functions read `_state`.
 PENDING = "PENDING"
 RUNNING = "RUNNING"
@@ -40,7 +39,7 @@ _HELD_S = 0.25
 _log = logging.getLogger("concurrent.futures")
 
 
-class QuickFuture(Future[Result]):
+class QuickFuture[Result](Future[Result]):
     """Behaves as a `concurrent.futures.Future`, and costs less as long as no thread waits for it."""
 
     def __init__(self) -> None:

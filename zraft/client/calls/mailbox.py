@@ -10,15 +10,13 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import ClassVar, TypeVar
-
-Result = TypeVar("Result")
+from typing import ClassVar
 
 
 class Mailbox:
     """A queue of callbacks that other threads post to one asyncio event loop."""
 
-    _of_loops: ClassVar[weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, "Mailbox"]] = weakref.WeakKeyDictionary()
+    _of_loops: ClassVar[weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, Mailbox]] = weakref.WeakKeyDictionary()
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = weakref.ref(loop)
@@ -27,7 +25,7 @@ class Mailbox:
         """Whether the loop has been woken to run the waiting callbacks, so that it needs no further wakeup."""
 
     @classmethod
-    def here(cls) -> "Mailbox":
+    def here(cls) -> Mailbox:
         """Return the mailbox of the running event loop."""
         loop = asyncio.get_running_loop()
         return cls._of_loops.get(loop) or cls._of_loops.setdefault(loop, cls(loop))
@@ -47,7 +45,7 @@ class Mailbox:
         while self._waiting:
             self._waiting.popleft()()
 
-    def awaitable(self, future: Future[Result]) -> "asyncio.Future[Result]":
+    def awaitable[Result](self, future: Future[Result]) -> asyncio.Future[Result]:
         """Wrap a concurrent future in an asyncio future. Cancelling either cancels the other."""
         made: _LinkedFuture[Result] = _LinkedFuture()
         made.original = future
@@ -55,7 +53,7 @@ class Mailbox:
         return made
 
 
-class _LinkedFuture(asyncio.Future[Result]):
+class _LinkedFuture[Result](asyncio.Future[Result]):
     """The asyncio future that stands for the concurrent future `original`, and passes a cancellation on to it."""
 
     original: Future[Result]
@@ -65,7 +63,7 @@ class _LinkedFuture(asyncio.Future[Result]):
         return super().cancel(msg)
 
 
-def _copy(future: Future[Result], linked: "asyncio.Future[Result]") -> None:
+def _copy[Result](future: Future[Result], linked: asyncio.Future[Result]) -> None:
     """Give the result, error or cancellation of a finished concurrent future to its asyncio future."""
     if linked.done():
         return

@@ -9,14 +9,9 @@ import functools
 import inspect
 from collections.abc import Callable, Generator
 from concurrent.futures import Future
-from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar, get_args
+from typing import Any, Concatenate, NamedTuple, get_args
 
 from zraft.client.calls.call import Call
-
-Result = TypeVar("Result")
-Part = TypeVar("Part")
-"""A part of a client, such as `Client.kv`. Its attribute `_caller` is the `Caller` that does the work."""
-Parameters = ParamSpec("Parameters")
 
 
 class Wait(NamedTuple):
@@ -26,11 +21,11 @@ class Wait(NamedTuple):
     seconds: float | None = None
 
 
-Program = Generator[Call[Any] | Wait, Any, Result]
-Work = Call[Result] | Program[Result]
+type Program[Result] = Generator[Call[Any] | Wait, Any, Result]
+type Work[Result] = Call[Result] | Program[Result]
 
 
-def operation(
+def operation[Part, **Parameters, Result](
     build: Callable[Concatenate[Part, Parameters], Work[Result]],
 ) -> Callable[Concatenate[Part, Parameters], Result]:
     """Turn a method that returns a `Call` or `Program` into a blocking method that runs it and returns the result."""
@@ -46,7 +41,7 @@ def operation(
     return blocking
 
 
-def submitting(
+def submitting[Part, **Parameters, Result](
     blocking: Callable[Concatenate[Part, Parameters], Result],
 ) -> Callable[Concatenate[Part, Parameters], Future[Result]]:
     """Return the ``submit_`` variant of a single-call `operation`, which returns a future instead of blocking."""
@@ -63,15 +58,15 @@ def submitting(
     return submit
 
 
-def described(method: Callable[Parameters, Result]) -> Callable[Parameters, Any]:
+def described[**Parameters, Result](method: Callable[Parameters, Result]) -> Callable[Parameters, Any]:
     """Return the undecorated form of a bound `operation`, which builds its `Call` or `Program` without running it."""
     return functools.partial(method.build, method.__self__)  # type: ignore[attr-defined]
 
 
-def steps(method: Callable[Parameters, Result]) -> Callable[Parameters, Program[Result]]:
+def steps[**Parameters, Result](method: Callable[Parameters, Result]) -> Callable[Parameters, Program[Result]]:
     """Wrap a bound `operation` for use inside another `Program`: ``yield from steps(kv.get)("a")``."""
 
-    def program(*arguments: Any, **options: Any) -> "Program[Any]":  # Quoted, since evaluating it each time is slow.
+    def program(*arguments: Any, **options: Any) -> Program[Any]:  # Quoted, since evaluating it each time is slow.
         work = described(method)(*arguments, **options)
         if isinstance(work, Call):
             return (yield work)

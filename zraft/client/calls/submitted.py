@@ -19,9 +19,9 @@ from zraft.system.host import this_process
 _LOOK_S = 0.002
 """How often `SubmittedWrites.wait` looks at the writes. It takes no lock, so that a signal handler may wait too."""
 _UNREAD = "this is the error of a submitted write, whose future the program has not read"
-_in_use: "weakref.WeakSet[SubmittedWrites]" = weakref.WeakSet()
+_in_use: weakref.WeakSet[SubmittedWrites] = weakref.WeakSet()
 """Those that the exit of the process has to finish."""
-_with_failures: "set[SubmittedWrites]" = set()
+_with_failures: set[SubmittedWrites] = set()
 """Keeps the errors of a client that the program drops without closing it."""
 
 
@@ -54,7 +54,7 @@ class SubmittedWrites:
         if processes is not None and processes.parent_process() is not None:  # Such a child may skip `atexit`.
             sys.modules["multiprocessing.util"].Finalize(None, _finish_at_exit, exitpriority=0)
 
-    def failed(self, error: BaseException) -> "UnreadError":
+    def failed(self, error: BaseException) -> UnreadError:
         """Record the error of a write. Only the future of that write may refer to the result."""
         number = next(self._numbers)
         unread = self._unread[number] = UnreadError(self, _Failure(number, error))

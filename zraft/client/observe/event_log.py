@@ -62,7 +62,7 @@ class Past(NamedTuple):
 
     streams: list[list[Event]]
     """The events of each file that had any, in the order in which the node recorded them."""
-    readings: "list[Reading]"
+    readings: list[Reading]
     """The position reached in each file, for `follow`. For a silent node this is the start of the file."""
     silent: list[NodeId]
     """Nodes that did not answer, or not to the end, and whose events are missing."""
@@ -139,9 +139,9 @@ def completed(past: Past, records: Records, nodes: Iterable[NodeId], kinds: Sequ
 
 def follow(
     config: Config,
-    readings: "Iterable[Reading]",
+    readings: Iterable[Reading],
     show: Show,
-    of_joined: "Callable[[NodeId], list[Reading]]" = lambda node: [],
+    of_joined: Callable[[NodeId], list[Reading]] = lambda node: [],
 ) -> None:
     """Pass new events to `show` for ever, like ``tail -f``, starting at the positions of `readings`, which advance.
 
@@ -167,7 +167,7 @@ def follow(
                     file.asked(subscriptions.nodes[file.reading.node].questions.send(file.reading.question()), now)
 
 
-def _subscribed(files: "Mapping[NodeId, list[FollowedFile]]", subscriptions: Subscriptions) -> "list[FollowedFile]":
+def _subscribed(files: Mapping[NodeId, list[FollowedFile]], subscriptions: Subscriptions) -> list[FollowedFile]:
     return [file for node in subscriptions.nodes for file in files.get(node, ())]
 
 

@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 import zmq
@@ -32,9 +32,8 @@ from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import Connector, check_cluster, check_keys
 from zraft.wire.requests import RecentEvents
 from zraft.wire.subscription import Heard, Subscription
-
-if TYPE_CHECKING:
-    from zraft.discovery.finding import LookupReader
+lazy from zraft.discovery.finding import LookupReader, lookups_for
+lazy from zraft.discovery.members import node_of
 
 PATIENCE_MS = 100
 """How long to hold back events while waiting for past ones: each event should be shown within 200 ms."""
@@ -67,8 +66,6 @@ class Subscriptions:
         self._lookups: LookupReader | None = None
         """The reader of DNS discovery's results; None if the configuration lists the nodes."""
         if config.discovery.dns is not None:
-            from zraft.discovery.finding import lookups_for  # noqa: PLC0415 - most clusters list their nodes
-
             self._lookups = lookups_for(config)
         names.prepare(node.events for node in wanted)
         for node in wanted:
@@ -136,12 +133,10 @@ class Subscriptions:
         self.config = msgspec.structs.replace(self.config, nodes=(*others, node))
         self._subscribe(node)
 
-    def _follow_lookups(self, lookups: "LookupReader") -> None:
+    def _follow_lookups(self, lookups: LookupReader) -> None:
         """Subscribe to the members that a new DNS lookup has found, and unsubscribe from those that have left."""
         lookups.resolver.look()
         if (found := lookups.read()) is not None and self._adds_joined:
-            from zraft.discovery.members import node_of  # noqa: PLC0415 - most clusters list their nodes
-
             self._meet_nodes([node_of(self.config, node) for node in found.members])
             for node in found.gone(self.nodes):
                 self._unsubscribe(node)
@@ -199,7 +194,7 @@ class Sources(Subscriptions):
         self,
         config: Config,
         nodes: Collection[NodeId],
-        feed: "Callable[[], Feed]",
+        feed: Callable[[], Feed],
         kinds: Collection[str] = (),
         *,
         question: RecentEvents = _ALL_RECENT,

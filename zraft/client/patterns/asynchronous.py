@@ -35,7 +35,7 @@ _CANCEL_INTERVAL_MIN_S = 0.5
 """The shortest time between the cancellations of a task that keeps running without its lock."""
 
 
-def _with_outcome(function: Callable[[], object]) -> tuple[Callable[[], None], "asyncio.Future[object]"]:
+def _with_outcome(function: Callable[[], object]) -> tuple[Callable[[], None], asyncio.Future[object]]:
     """Return a target for a thread that calls `function`, and the future of that call."""
     outcome: Future[object] = Future()
     outcome.set_running_or_notify_cancel()
@@ -71,7 +71,7 @@ class _TaskRun(Run):
     """
 
     def __init__(
-        self, owner: "AsyncSingleton", callbacks: Callbacks, name: str, wake: Callable[[], None], grace_s: float
+        self, owner: AsyncSingleton, callbacks: Callbacks, name: str, wake: Callable[[], None], grace_s: float
     ) -> None:
         super().__init__(callbacks, name, wake)
         self._grace_s = grace_s
@@ -213,7 +213,7 @@ class _TaskRun(Run):
         if inspect.isawaitable(result := await self._in_thread(on_stop)):
             await result
 
-    def _in_thread(self, function: Callable[[], object]) -> "asyncio.Future[object]":
+    def _in_thread(self, function: Callable[[], object]) -> asyncio.Future[object]:
         """Call a function in a daemon thread. In the loop's pool, a call that hangs would block the exit."""
 
         def work() -> object:

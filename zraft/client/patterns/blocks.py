@@ -16,14 +16,12 @@ import threading
 from collections.abc import Callable
 from contextvars import ContextVar
 from types import SimpleNamespace
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from zraft.client.patterns.call_sites import CallSite
 from zraft.errors import InvalidRequest
 from zraft.system.host import this_process
 
-Held = TypeVar("Held")
-"""What a block holds, also called a *hold*: the `Waiter` of a lock or a once, or the `Slot` of a semaphore."""
 _CONTEXT_PROBE: ContextVar[None] = ContextVar("zraft block")
 """Tests whether two calls run in the same context: a token can be reset only in the context that has created it."""
 _UNIDENTIFIED = (
@@ -36,8 +34,8 @@ _STILL_HELD = (
 )
 
 
-class Block(Generic[Held]):
-    """One open ``with`` block."""
+class Block[Held]:
+    """One open ``with`` block, and its *hold*: the `Waiter` of a lock or a once, or the `Slot` of a semaphore."""
 
     def __init__(self, site: CallSite | None, held: Held) -> None:
         self.site = site
@@ -57,12 +55,12 @@ class Block(Generic[Held]):
         try:
             _CONTEXT_PROBE.reset(self._keeper.token)
             self._keeper.token = _CONTEXT_PROBE.set(None)
-        except (ValueError, RuntimeError, ReferenceError):  # Another context, an earlier interrupt, or a freed keeper.
+        except ValueError, RuntimeError, ReferenceError:  # Another context, an earlier interrupt, or a freed keeper.
             return False
         return True
 
 
-class OpenBlocks(Generic[Held]):
+class OpenBlocks[Held]:
     """The open blocks of one lock, semaphore or once. `is_held` returns whether a hold has not been released yet."""
 
     def __init__(self, kind: str, name: str, is_held: Callable[[Held], bool] = bool) -> None:
@@ -180,7 +178,7 @@ class OpenBlocks(Generic[Held]):
             logging.getLogger(f"zraft.{self._kind}").warning(text, self._kind, self._name)
 
 
-def _identify(site: CallSite | None, blocks: list[Block[Held]], *, has_acquired: bool) -> Block[Held] | None:
+def _identify[Held](site: CallSite | None, blocks: list[Block[Held]], *, has_acquired: bool) -> Block[Held] | None:
     """Return the block that ends at `site`, by its caller or else by its context."""
     for block in reversed(blocks):
         if site is not None and site.ends(block.site):

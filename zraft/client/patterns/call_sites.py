@@ -26,14 +26,14 @@ class CallSite(NamedTuple):
     is_exit_stack: bool = False
     wrapper: int | None = None
     """The id of the context manager that passes the call on, if any."""
-    outer: "CallSite | None" = None
+    outer: CallSite | None = None
     """Where that context manager was called from."""
     if_interrupted: Callable[[Callable[[], None]], None] | None = None
     """For a plain ``with`` statement: takes a function that releases what an interrupt has left held."""
     statement: Any = None
     """For a plain ``with`` statement: a weak proxy of its exit callback, which ends the block with this very site."""
 
-    def ends(self, beginning: "CallSite | None") -> bool:
+    def ends(self, beginning: CallSite | None) -> bool:
         """Return whether this call certainly ends the block that began at `beginning`, unless it ends a newer one.
 
         A ``with`` statement on a wrapper enters and exits with two different instructions. The worker of a thread pool
@@ -49,7 +49,7 @@ class CallSite(NamedTuple):
         has_same_wrapper = self.wrapper == beginning.wrapper
         return self.outer is not None and has_same_wrapper and self.outer.ends(beginning.outer)
 
-    def is_same_call(self, other: "CallSite | None") -> bool:
+    def is_same_call(self, other: CallSite | None) -> bool:
         """Return whether one instruction has made both calls, as in the worker of a thread pool."""
         if other is None or self.statement is not None:
             return False

@@ -92,6 +92,6 @@ def _may_be_skipped(entry: KeyValue) -> bool:
 def _is_only_note(value: bytes) -> bool:
     try:
         from_json(value, _OnlyNote)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return False
     return True

@@ -97,7 +97,7 @@ def _new_exit(callback: _ExitCallback) -> Callable[..., None]:
     """Return a new `__exit__` function, which belongs to one lookup."""
 
     def __exit__(
-        self: "BlockManager", kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self: BlockManager, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         try:
             _thread.lookup = None
@@ -112,7 +112,7 @@ def _new_async_exit(callback: _ExitCallback) -> Callable[..., object]:
     """Return a new `__aexit__` function, which belongs to one lookup."""
 
     async def __aexit__(
-        self: "AsyncBlockManager",
+        self: AsyncBlockManager,
         kind: type[BaseException] | None,
         error: BaseException | None,
         trace: TracebackType | None,

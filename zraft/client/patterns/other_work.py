@@ -10,18 +10,15 @@ import sys
 import threading
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING
+lazy from asyncio import AbstractEventLoop
 
-from zraft.system.family import may_have_children
+from zraft.system.family import has_children
 from zraft.system.own_threads import program_threads
 from zraft.system.threads import is_in_signal_handler
 
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
-
 _HIDDEN_SCHEDULERS = ("gevent", "eventlet", "trio")
 """Packages whose units of work neither `threading` nor `asyncio` lists."""
-_closers: list[tuple[threading.Thread, "AbstractEventLoop | None", object]] = []
+_closers: list[tuple[threading.Thread, AbstractEventLoop | None, object]] = []
 """The thread, event loop and task of each caller that is `leaving`."""
 
 
@@ -64,4 +61,4 @@ class OtherWork:
         if others.difference(finished, *closers) or any(name in sys.modules for name in _HIDDEN_SCHEDULERS):
             return True
         # A child that has ended may have left a process behind, as ``os.system("job &")`` does.
-        return may_have_children() or resource.getrusage(resource.RUSAGE_CHILDREN) != self._ended_children
+        return has_children() or resource.getrusage(resource.RUSAGE_CHILDREN) != self._ended_children

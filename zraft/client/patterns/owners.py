@@ -16,9 +16,9 @@ class _Owner(NamedTuple):
 
     identity: object
     """The thread or task to which this record belongs; see `_identity`."""
-    own: "WeakKeyDictionary[object, list[Any]]"
+    own: WeakKeyDictionary[object, list[Any]]
     """The slots that it has acquired itself, by semaphore, the newest last."""
-    inherited: "WeakKeyDictionary[object, list[Any]]"
+    inherited: WeakKeyDictionary[object, list[Any]]
     """The slots of its creators, by semaphore."""
 
 

@@ -21,7 +21,7 @@ No caller waits for a singleton, so its failures must show even without a setup 
 Callback = Callable[[], object] | None
 AT_ONCE_MS = 500
 """A `run` callback that returns within this time may have been ended by the previous run's late `on_stop`."""
-_CURRENT: ContextVar["Run | None"] = ContextVar("run", default=None)
+_CURRENT: ContextVar[Run | None] = ContextVar("run", default=None)
 
 
 class Callbacks:

@@ -10,7 +10,7 @@ import os
 import sys
 import threading
 
-from zraft.system.threads import calls_in, current_frames
+from zraft.system.threads import calls_in
 
 _RELOADERS = {
     "werkzeug._reloader": "run Flask with --no-reload or use_reloader=False, or create the singleton only if"
@@ -40,7 +40,7 @@ def warn_of_reloader(name: str) -> None:
     """Warn if the singleton `name` runs in the parent process of a development server's auto-reloader."""
     for module, fix in _RELOADERS.items():
         if module in sys.modules:
-            main = current_frames().get(threading.main_thread().ident or 0)
+            main = sys._current_frames().get(threading.main_thread().ident or 0)
             if (module, "restart_with_reloader") in calls_in(main):
                 _warn_once(f"zraft: singleton {name} runs in the reloader's parent, which keeps the old code; {fix}")
 

@@ -45,7 +45,7 @@ from zraft.system.own_threads import own_thread
 
 _SLEEP_MAX_MS = 500
 """The longest sleep of a singleton's thread, since a sleep does not count the time in which the host is suspended."""
-running: set["Singleton"] = set()
+running: set[Singleton] = set()
 """The singletons whose thread runs. A closed singleton stays here while an overdue callback keeps its lock."""
 
 
@@ -383,7 +383,7 @@ class Singleton:
                     self._sleep(self._facts())
                     self._interrupt_if_lost(handover.lease)
                 handover.release_at(self._life.keeps_key_until_ms)
-        except (ZraftError, RuntimeError) as error:  # From 3.12 on, Python starts no thread during its exit.
+        except (ZraftError, RuntimeError) as error:  # Python starts no thread during its exit.
             log.info("singleton %s hands over when its TTL ends: %s", self._name, error)
 
     def _may_have_work(self) -> bool:

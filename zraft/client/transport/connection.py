@@ -23,7 +23,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from zraft.client.calls.call import Call, Result
+from zraft.client.calls.call import Call
 from zraft.client.transport.event_loop import Alarm, EventLoop, Interrupted
 from zraft.client.transport.session import ClientSession
 from zraft.client.transport.topology import Topology
@@ -111,7 +111,7 @@ class Connection:
         self._loop = self._new_loop()
         self._io_thread.start()
 
-    def submit(self, call: Call[Result]) -> Call[Result]:
+    def submit[Result](self, call: Call[Result]) -> Call[Result]:
         """Append a call to its queue, and return it at once. Any thread may do this."""
         if sys.is_finalizing():
             raise shutdown_error()
@@ -158,7 +158,7 @@ class Connection:
         if self._is_stopping:
             raise closed_error()
 
-    def perform(self, call: Call[Result]) -> Result:
+    def perform[Result](self, call: Call[Result]) -> Result:
         """Submit a call, and return its result; run the loop until it is answered, unless another thread does."""
         self._check_outside_loop()
         if may_run_handlers() or not self._loop_lock.acquire(blocking=False):
@@ -180,7 +180,7 @@ class Connection:
                 self._wake()
         return (call if runs_here else self.submit(call)).result()
 
-    def wait(self, future: Future[Result], timeout_s: float | None = None) -> Result | None:
+    def wait[Result](self, future: Future[Result], timeout_s: float | None = None) -> Result | None:
         """Wait for a future, and return its result; None on timeout."""
         self._check_outside_loop()
         if sys.is_finalizing() and not future.done():

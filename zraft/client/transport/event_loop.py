@@ -10,7 +10,6 @@ other nodes who leads, while the leader is silent.
 
 from collections.abc import Callable, Container
 from math import inf
-from typing import TYPE_CHECKING
 
 import msgspec
 import zmq
@@ -29,9 +28,7 @@ from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Channel, Connector, check_cluster
 from zraft.wire.sockets import Socket, replaced_after
 from zraft.wire.waiting import IN, OUT, wait
-
-if TYPE_CHECKING:
-    from zraft.discovery.finding import LookupReader
+lazy from zraft.discovery.finding import LookupReader
 
 LEARN_EVERY_S = 1.0
 """How often a busy client asks for the list of nodes. Over time, all nodes that it knew may leave the cluster."""
@@ -365,7 +362,7 @@ class EventLoop:
         self._session.route.endpoints = self._topology.endpoints
         self._on_topology(self._topology)
 
-    def _follow_lookups(self, lookups: "LookupReader", now: float) -> None:
+    def _follow_lookups(self, lookups: LookupReader, now: float) -> None:
         """Update the topology and the connections from a new result of DNS discovery, if there is one."""
         if self._sought is not None:
             lookups.resolver.look()
@@ -411,8 +408,6 @@ class EventLoop:
         self._connector.set_cluster(topology.cluster_id, topology.newest)
         self._replace_links(links)
         if topology.resolver is not None:
-            from zraft.discovery.finding import LookupReader  # noqa: PLC0415 - most clusters list their nodes
-
             self._lookups = LookupReader(topology.resolver, topology.cluster_id)
             topology.resolver.add_listener(self._alarm.ring)
         if self._topology is None:

@@ -37,7 +37,7 @@ from zraft.wire.requests import From
 SLEEP_MAX_MS = 1_000.0
 """The longest sleep of the keep-alive thread, since a sleep does not count the time in which the host is suspended."""
 _log = logging.getLogger("zraft.client")
-_keepers: "weakref.WeakSet[LeaseKeeper]" = weakref.WeakSet()
+_keepers: weakref.WeakSet[LeaseKeeper] = weakref.WeakSet()
 
 
 class _ReportedRenewals(Renewals):

@@ -10,7 +10,6 @@ not refused. A *hello* asks a node for the list of all nodes.
 import logging
 from collections.abc import Callable, Mapping
 from math import inf
-from typing import TypeVar
 
 import msgspec
 
@@ -25,7 +24,6 @@ from zraft.wire.link import Channel, Connector, check_cluster
 from zraft.wire.requests import Outcome, Reply
 from zraft.wire.waiting import readable
 
-Result = TypeVar("Result")
 PAUSE_S = 0.05
 """The pause before the next attempt with a node that refused or was not connected."""
 IN_PROGRESS_PAUSE_S = 0.01
@@ -244,7 +242,7 @@ class LeaderClient:
         return unserved_error("", reasons, about_unreached_leader(named, self.reasons, endpoints))
 
 
-def read_result(reply: Reply, kind: type[Result]) -> Result:
+def read_result[Result](reply: Reply, kind: type[Result]) -> Result:
     """Return the result of a reply whose outcome is DONE; raise `Unavailable` if it cannot be decoded."""
     try:
         return convert(reply.result, kind)

@@ -587,7 +587,7 @@ class ClientSession:
                     break  # Another thread has removed the last call.
                 call.fail_queued(closed_error())
 
-    def restart(self) -> "ClientSession":
+    def restart(self) -> ClientSession:
         """Fail the calls in flight, and return a new `ClientSession` with the queued ones.
 
         Used after an interrupt inside the event loop, when the state of the requests is uncertain.

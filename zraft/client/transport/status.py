@@ -32,6 +32,8 @@ from zraft.wire.requests import STORE_WARNED_FROM, MachineView, Status, StatusRe
 from zraft.wire.sides import leading, main_side, rival_sides
 from zraft.wire.voters import voters_of
 from zraft.wire.waiting import readable
+lazy from zraft.discovery.finding import relocated
+lazy from zraft.discovery.members import node_of
 
 TIMEOUT_S = 0.5
 """How long to wait for a status. ``zraft status`` then asks the silent nodes again."""
@@ -106,8 +108,6 @@ def refreshed(config: Config) -> Config:
     """Return the configuration with the current members if it uses DNS discovery; raises like `finding.relocated`."""
     if config.discovery.dns is None:
         return config
-    from zraft.discovery.finding import relocated  # noqa: PLC0415 - most clusters list their nodes
-
     return relocated(config)
 
 
@@ -239,8 +239,6 @@ def is_removed(status: Status, others: Iterable[Status | None]) -> bool:
 def newcomers(config: Config, members: Mapping[NodeId, Endpoints], known: Collection[NodeId]) -> list[Node]:
     """Return the members that are not in `known`, as entries of `config`."""
     if config.discovery.dns is not None:
-        from zraft.discovery.members import node_of  # noqa: PLC0415 - as in `refreshed`
-
         return [node_of(config, name) for name in members if name not in known]
     return [Node(name, at.peer, at.client, at.events, join=True) for name, at in members.items() if name not in known]
 
@@ -349,7 +347,7 @@ class StoreUse(NamedTuple):
     bytes_max: int | None
 
     @classmethod
-    def of(cls, statuses: Iterable[Status | None]) -> "StoreUse | None":
+    def of(cls, statuses: Iterable[Status | None]) -> StoreUse | None:
         """Return the store's usage according to the node with the highest applied index; None if none reports it."""
         known = [each for each in main_side(statuses) if each.store_bytes is not None]
         best = max(known, key=lambda status: status.last_applied, default=None)

@@ -5,7 +5,6 @@ port is configured, and a node's client port is the next one.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -20,10 +19,8 @@ from zraft.raft.types import NodeId
 from zraft.wire import names, requests
 from zraft.wire.decoding import convert
 from zraft.wire.generations import NewestSeen
-
-if TYPE_CHECKING:
-    from zraft.discovery.finding import Found
-    from zraft.discovery.resolver import Resolver
+lazy from zraft.discovery.finding import Found, chosen_id, cluster_in, is_located, waiting_for
+lazy from zraft.discovery.resolver import Resolver, resolver_at, resolver_of
 
 _ASK_S = 0.8
 """How long to wait for nodes to list the others."""
@@ -42,7 +39,7 @@ class Topology(msgspec.Struct, frozen=True):
     """The cluster's name and configuration file, for error messages; empty when only endpoints are known."""
     keyring: Keyring | None = None
     """The keys with which to connect; None for plain text."""
-    resolver: "Resolver | None" = None
+    resolver: Resolver | None = None
     """The resolver of DNS discovery, if used. Until it finds nodes, there are no endpoints, and the id may be 0."""
     shortcuts: dict[str, str] = {}
     """The listen addresses of this host's nodes, by advertised endpoint. A pickled client takes them along."""
@@ -55,7 +52,7 @@ class Topology(msgspec.Struct, frozen=True):
         return next(iter(self.endpoints)) if self.single_node else None
 
     @classmethod
-    def of(cls, config: Config) -> "Topology":
+    def of(cls, config: Config) -> Topology:
         """Return the topology that a configuration describes."""
         endpoints = {node.id: node.client for node in with_members(config).nodes}
         listed = cls(
@@ -68,9 +65,6 @@ class Topology(msgspec.Struct, frozen=True):
         )
         if config.discovery.dns is None:
             return listed
-        from zraft.discovery.finding import chosen_id, is_located  # noqa: PLC0415 - most clusters list their nodes
-        from zraft.discovery.resolver import resolver_of  # noqa: PLC0415
-
         known = endpoints if is_located(config) else {}
         return msgspec.structs.replace(
             listed, cluster_id=chosen_id(config), endpoints=known, resolver=resolver_of(config)
@@ -82,7 +76,7 @@ class Topology(msgspec.Struct, frozen=True):
         assert resolver is not None, "the nodes are listed"
         return {node: names.endpoint_of(node, resolver.name, resolver.port + 1) for node in nodes}
 
-    def with_found(self, found: "Found") -> "Topology":
+    def with_found(self, found: Found) -> Topology:
         """Return this topology with the cluster id, members and limits that a DNS lookup has found."""
         assert self.resolver is not None, "the nodes are listed"
         return msgspec.structs.replace(
@@ -93,11 +87,9 @@ class Topology(msgspec.Struct, frozen=True):
             name=f"{found.name} (the name {self.resolver.name})",
         )
 
-    def present(self) -> "Topology":
+    def present(self) -> Topology:
         """Return this topology with the current members, if DNS discovery finds any. May block for a lookup."""
         if self.resolver is not None:
-            from zraft.discovery.finding import cluster_in  # noqa: PLC0415 - most clusters list their nodes
-
             try:
                 return self.with_found(cluster_in(self.resolver.recent(), self.resolver, self.cluster_id))
             except Unavailable as error:
@@ -106,7 +98,7 @@ class Topology(msgspec.Struct, frozen=True):
         return self
 
     @classmethod
-    def of_one(cls, config: Config, node: NodeId) -> "Topology":
+    def of_one(cls, config: Config, node: NodeId) -> Topology:
         """Return the topology for a client that asks only `node`.
 
         A configuration need not name a node that joined later. Then this asks the nodes that it names.
@@ -167,9 +159,6 @@ def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply, keyring
 
 def _found_by_name(endpoint: str, reply: requests.Reply, keyring: Keyring | None) -> Topology:
     """Return an empty topology whose resolver discovers the cluster through the host name in `endpoint`."""
-    from zraft.discovery.finding import waiting_for  # noqa: PLC0415 - as in `Topology.of`
-    from zraft.discovery.resolver import resolver_at  # noqa: PLC0415
-
     name = names.host_name(endpoint)
     if name is None:
         raise ProtocolError(f"it has no cluster yet{waiting_for(reply.result)}")

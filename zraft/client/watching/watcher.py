@@ -60,7 +60,7 @@ class _LaneThread:
         self.answer_by = inf
         """The deadline for the node's answer to replaced queries, after which the watches fail over."""
 
-    def start(self, run: Callable[["_LaneThread", Bell], None]) -> None:
+    def start(self, run: Callable[[_LaneThread, Bell], None]) -> None:
         """Start the thread, unless that was done."""
         if self.thread is None:
             self.bell = Bell()

@@ -74,7 +74,7 @@ class Script(msgspec.Struct, frozen=True):
     """The file's form, if it is not the usual one: a bare path, or a ``run`` with words that have no effect."""
 
     @classmethod
-    def parse(cls, run: Sequence[str]) -> "Script":
+    def parse(cls, run: Sequence[str]) -> Script:
         """Take a ``run`` apart."""
         call = Call.of(run)
         words = tuple(run) if call is None else call.command
@@ -176,7 +176,7 @@ class Job(msgspec.Struct, frozen=True):
     on_power_off_failure: str
 
     @classmethod
-    def of(cls, hooks: Hooks) -> "Job":
+    def of(cls, hooks: Hooks) -> Job:
         """Return the job in the section ``hooks``."""
         fields = msgspec.structs.asdict(hooks)
         fields.update({event: _unpacked(fields[event]) for event in PROGRAMS if fields[event] is not None})

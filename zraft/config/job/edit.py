@@ -15,7 +15,7 @@ All commands follow the same rules, and giving the same flags again changes noth
 
 import os
 from pathlib import Path
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -33,7 +33,6 @@ _PROGRAM_SETTINGS = ("mode", "on_success", "stop_signal", "sigterm", "inherit_en
 """The settings of the leader hook that a new command resets."""
 _MODE_SETTINGS = ("timeout_ms", "on_failure")
 """Those that it also resets if the mode changes."""
-_Script = TypeVar("_Script", Hook, Check)
 
 
 class TypedLine(NamedTuple):
@@ -141,7 +140,7 @@ class JobEdit(msgspec.Struct, frozen=True):
         """Return the flag that has given a field."""
         return JOB if field not in FLAGS or (field == "leader" and self.job_line) else FLAGS[field].name
 
-    def with_implied(self) -> "JobEdit":
+    def with_implied(self) -> JobEdit:
         """Return this edit with the settings that its ``-- CMD`` stands for."""
         if self.job_line is None:
             return self
@@ -213,7 +212,7 @@ class JobEdit(msgspec.Struct, frozen=True):
         new = _hook(job.power_off, self.power_off)
         return None if new is None else self._placed("power_off", new, job, leader)
 
-    def _placed(self, event: str, script: _Script, job: Job, leader: Hook | None) -> _Script:
+    def _placed[Script: (Hook, Check)](self, event: str, script: Script, job: Job, leader: Hook | None) -> Script:
         """Return a script with its directory if this edit gives it, and also with the job's variables if it adds it."""
         given = self.new_scripts.get(event)
         if given is None:

@@ -19,6 +19,7 @@ from zraft.config.job.edit import JOB
 from zraft.config.project_paths import FileBase
 from zraft.config.schema import Config
 from zraft.errors import ConfigError
+lazy from zraft.files import replace_text, why_unwritable
 
 JOB_RECORD = "job.json"
 
@@ -55,7 +56,7 @@ class JobRecord(NamedTuple):
     """The name of that program. Old data: None in a record of 0.16."""
 
     @classmethod
-    def of(cls, config: Config) -> "JobRecord":
+    def of(cls, config: Config) -> JobRecord:
         """Return the record for the job of a configuration; raise `ValueError` if its file is damaged."""
         content = _read(config)
         if content.path is None:
@@ -91,8 +92,6 @@ def _read(config: Config) -> _Content:
 
 def save(file: Path, record: JobRecord, typed_in: str) -> None:
     """Write the record beside the configuration `file`, for a job that was typed in the directory `typed_in`."""
-    from zraft.files import replace_text, why_unwritable  # noqa: PLC0415 - clients start faster without it
-
     base = FileBase(file)
     text = json.dumps(msgspec.to_builtins(_content_of(record, typed_in, base)), indent=1) + "\n"
     try:

@@ -11,7 +11,7 @@ changed.
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -46,7 +46,6 @@ STREAMS_MAX = 10_000
 """How many streams may be open, including the calls that wait for a lock or an election."""
 SNAPSHOTS_MAX = 2
 """How many snapshots may be in flight."""
-Result = TypeVar("Result")
 
 
 class Api:
@@ -95,8 +94,8 @@ class Api:
         with self._leadership.needed() if call.needs_leader else nullcontext():
             await self._run(self._streams, call, call.method.handle, requests, send)
 
-    async def _run(
-        self, in_flight: "_InFlight", call: Call, work: Callable[..., Awaitable[Result]], *arguments: Any
+    async def _run[Result](
+        self, in_flight: _InFlight, call: Call, work: Callable[..., Awaitable[Result]], *arguments: Any
     ) -> Result:
         """Run `work` on behalf of the call's user, count it in `in_flight`, and convert its errors to a `Failure`."""
         task = in_flight.add(call)
@@ -176,12 +175,12 @@ async def _answer(call: Call, request: Message) -> type[Message]:
         await room.wait_for(size, has_deadline=call.timeout_s is not None)
 
 
-def within_deadline(call: Call, work: Awaitable[Result]) -> Awaitable[Result]:
+def within_deadline[Result](call: Call, work: Awaitable[Result]) -> Awaitable[Result]:
     """Wrap `work`, so that it raises a `Failure` at the deadline of its call."""
     return work if call.timeout_s is None else _limited(work, call.timeout_s)
 
 
-async def _limited(work: Awaitable[Result], timeout_s: float) -> Result:
+async def _limited[Result](work: Awaitable[Result], timeout_s: float) -> Result:
     try:
         async with asyncio.timeout(timeout_s) as limit:
             return await work

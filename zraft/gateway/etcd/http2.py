@@ -170,7 +170,7 @@ class _Connection(asyncio.Protocol):
             self.transport.pause_reading()
             self.loop.call_soon(self.transport.resume_reading)
 
-    def _handle_events(self) -> list[tuple["Stream", Headers]]:
+    def _handle_events(self) -> list[tuple[Stream, Headers]]:
         """Return the streams that have begun. Their work starts later, so one that is reset at once costs little."""
         begun: list[tuple[Stream, Headers]] = []
         events = self.h2.events()

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from enum import Enum, auto
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
@@ -18,7 +18,6 @@ from zraft.gateway.logins import Logins
 from zraft.gateway.probes import Health
 from zraft.gateway.users import Right, User
 
-Handler = TypeVar("Handler", bound=Callable[..., Awaitable[Any]])
 Send = Callable[[Message], Awaitable[None]]
 """Sends one answer of a stream; it waits while the client does not read."""
 Requests = AsyncIterator[Any]
@@ -42,7 +41,7 @@ class Call(NamedTuple):
     """The context of one call: its method, its user, and where its answer goes."""
 
     common: Common
-    method: "Method"
+    method: Method
     user: User
     reached_at: str
     """The gateway's host and port, as this client has reached it."""
@@ -99,7 +98,7 @@ class Service:
         self._name = name
         self.methods: list[Method] = []
 
-    def method(
+    def method[Handler: Callable[..., Awaitable[Any]]](
         self, name: str, paths: str, request: type[Message], right: Right, kind: Kind = Kind.UNARY
     ) -> Callable[[Handler], Handler]:
         """Return the decorator for the handler of a method; blanks separate the `paths`."""

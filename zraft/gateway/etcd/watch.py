@@ -195,7 +195,7 @@ class _Stream:
         self._all.add(changes)
         try:
             await changes.wait(0)
-        except (InvalidRequest, AccessDenied):
+        except InvalidRequest, AccessDenied:
             await self._forget(made)
             raise
         return made

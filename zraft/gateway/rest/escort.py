@@ -8,7 +8,7 @@ In the demo, each node has a position on a plane. When the leader moves, the oth
 
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
-from typing import Annotated, Any, TypeVar, cast
+from typing import Annotated, Any, cast
 
 import msgspec
 from fastapi import APIRouter, Depends, HTTPException, Query, Request
@@ -39,7 +39,6 @@ LOG_ENTRIES_MAX = 500
 """How many are shown at most."""
 PATIENCE = 0.4
 """The share of the timeout for each request about the history. One goes to all nodes, and one to the leader."""
-Result = TypeVar("Result")
 
 
 class Envelope(BaseModel):
@@ -310,7 +309,7 @@ class _Hurried:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._caller, name)
 
-    def wait(self, future: "Future[Result]") -> Result:
+    def wait[Result](self, future: Future[Result]) -> Result:
         """Wait for a future of this client and return its result."""
         try:
             return future.result(self.timeout_s)
@@ -319,7 +318,7 @@ class _Hurried:
             raise Unavailable("the leader did not answer in time") from None
 
 
-async def _history(
+async def _history[Result](
     backend: Backend,
     name: str,
     term: Term | None,

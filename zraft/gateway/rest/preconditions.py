@@ -47,7 +47,7 @@ class Preconditions(NamedTuple):
     if_none_match: Tags | None
 
     @classmethod
-    def of(cls, headers: Headers) -> "Preconditions":
+    def of(cls, headers: Headers) -> Preconditions:
         """Read the headers; raise `InvalidRequest` if one is malformed."""
         return cls(_read(headers, "If-Match", takes_weak=False), _read(headers, "If-None-Match", takes_weak=True))
 

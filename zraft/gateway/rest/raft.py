@@ -75,7 +75,7 @@ class RaftRoute(EnvelopeRoute):
         backend: Backend = request.app.state.backend
         try:
             answers = [status for status in (await backend.statuses()).values() if status is not None]
-        except (Unavailable, AccessDenied):
+        except Unavailable, AccessDenied:
             answers = []  # The gateway has too many requests in flight, or its key is revoked.
         leader = next((status.leader for status in answers if status.leader is not None), None)
         fields = ErrorFields(

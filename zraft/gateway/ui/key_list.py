@@ -168,7 +168,7 @@ def _from_msgpack(value: bytes) -> str | None:
         msgspec.msgpack.decode(value, type=msgspec.Raw)  # First, since decoding trusts the lengths that a value claims.
         characters = chain.from_iterable(shown_text.literal(msgspec.msgpack.decode(value)))
         return "".join(islice(characters, TEXT_BYTES + 1))
-    except (msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError):
+    except msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError:
         return None
 
 

@@ -48,12 +48,12 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
     is_optional: bool = False
     """Whether the follower hook has ``on_failure: ignore``."""
 
-    def is_lost_for(self, new: "Debt") -> bool:
+    def is_lost_for(self, new: Debt) -> bool:
         """Return whether this debt needs a hook that the configuration of `new` no longer has."""
         is_needed = self.cleaner == "follower" or (self.cleaner == "stop" and self.is_lasting)
         return is_needed and not self.is_optional and (not new.cleaner or self.is_given_up_for(new))
 
-    def is_given_up_for(self, new: "Debt") -> bool:
+    def is_given_up_for(self, new: Debt) -> bool:
         """Return whether both the leader hook and its cleanup hook have been replaced.
 
         `new` is the debt that a run would create under the current configuration.
@@ -62,7 +62,7 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
         has_same_cleanup = self.cleaner and self.cleanup == new.cleanup
         return has_other_job and not has_same_cleanup
 
-    def inherited_by(self, new: "Debt") -> "Debt":
+    def inherited_by(self, new: Debt) -> Debt:
         """Return this debt with the checksums of `new`, which stands for the current configuration.
 
         The links stay, also for a changed cleanup hook: in another release it could succeed, and miss the service.

@@ -7,7 +7,7 @@ holder* is the node that has the script lease, and so the job. A cleanup is *owe
 the last run of the leader hook.
 """
 
-from typing import TypedDict, TypeVar, Unpack
+from typing import TypedDict, Unpack
 
 from msgspec.structs import replace
 
@@ -30,7 +30,6 @@ from zraft.wire.readiness import Course, Readiness
 
 SERVED_AFTER_MS = 30_000
 """A job that crashes sooner has never served, so a standby is not at fault for failing to follow that leader."""
-Explained = TypeVar("Explained", HookEvent, TransferEvent)
 
 
 class ContextChanges(TypedDict, total=False):
@@ -91,7 +90,7 @@ class ConditionTracker:
         self.assumed_term: Term = settings.job_term if cleanups.is_excused else 0
         """The newest term whose job the operator has declared stopped on this node, or has opted out of waiting for."""
 
-    def continue_after(self, earlier: "ConditionTracker") -> None:
+    def continue_after(self, earlier: ConditionTracker) -> None:
         """Keep what the tracker of the previous job knows of the host: a slow disk, and leases that are excused."""
         self.assumed_term = max(self.assumed_term, earlier.excused_term)
         if earlier.probation.cause == "disk":
@@ -227,7 +226,7 @@ class ConditionTracker:
             if check.recovery is not Recovery.OTHER_QUESTION:
                 self._life.end_backoff()
 
-    def with_failed_check(self, event: Explained, term: Term) -> Explained:
+    def with_failed_check[Explained: (HookEvent, TransferEvent)](self, event: Explained, term: Term) -> Explained:
         """Return the event with the health check's failure added, if the check has failed beside the job of `term`."""
         check = self._check_as_holder
         if term != self._check_failed_term or not check.failure:

@@ -322,7 +322,7 @@ def _report(line: bytes) -> _JournalLine | None:
     """Return the report in a line; None if a crash has cut the line off, or if it is meant for the next guard."""
     try:
         report = convert(json.loads(line), _JournalLine)
-    except (ValueError, msgspec.ValidationError):
+    except ValueError, msgspec.ValidationError:
         return None
     time_ms = report.printed_ms if report.kind in PRINTED else report.at_ms
     return None if time_ms is UNSET else report
@@ -347,5 +347,5 @@ def _notice(data: bytes) -> Notice | None:
     try:
         notice = json.loads(data)
         return Notice(notice["term"], bytes.fromhex(notice["secret"]))
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return None

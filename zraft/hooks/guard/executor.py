@@ -328,7 +328,7 @@ class Executor:
                 for run in self.runs:
                     run.child_ended(pid, status)
 
-    def _spared_by(self, run: ActiveRun) -> "_Spared":
+    def _spared_by(self, run: ActiveRun) -> _Spared:
         """Return the descendants of the guard that are no part of `run`, and so must not be killed with it."""
         keepers = [each.keeper.pid for each in self.runs if each is not run and not each.is_keeper_gone]
         return _Spared(keepers + ([] if self._next_keeper is None else [self._next_keeper.pid]))

@@ -7,7 +7,7 @@ import signal
 import sys
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from zraft.hooks.guard import children
 from zraft.hooks.guard.executor import Executor
@@ -21,9 +21,7 @@ from zraft.system.clock import boot_ms
 from zraft.system.parent import signal_at_parent_exit
 from zraft.system.process_tree import kill_all_descendants
 from zraft.system.timer import BootTimer
-
-if TYPE_CHECKING:
-    from zraft.hooks.guard.notices import Notices
+lazy from zraft.hooks.guard.notices import Notices
 
 READ_BYTES = 1 << 16
 REPORT_BACKLOG_BYTES_MAX = 1 << 18
@@ -288,8 +286,6 @@ class Guard:
         sys.path += [place for place in order["path"] if os.path.isabs(place) and place not in sys.path]
         try:
             if self._notices is None:
-                from zraft.hooks.guard.notices import Notices  # noqa: PLC0415 - slower to load than the whole guard
-
                 self._notices = Notices(self._secret)
             self._notices.set_peers(order)
         except (ImportError, ValueError) as error:

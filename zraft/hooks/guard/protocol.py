@@ -123,7 +123,7 @@ class RunOrder(TypedDict):
     deadline_ms: int | None
     office: LeaseClaim | None
     follows: int | None
-    afterwards: "RunOrder | None"
+    afterwards: RunOrder | None
     retries: NotRequired[bool]
     is_service: NotRequired[bool]
     daemon_within_ms: NotRequired[int]

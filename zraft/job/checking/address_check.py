@@ -1,11 +1,13 @@
 """Checks the calls of ``zraft-floating-ip`` in the hooks, which users edit by hand to change an address."""
 
 from collections.abc import Iterator
+lazy from shutil import which
 
 from zraft.config import Config
 from zraft.config.job.definition import Job
 from zraft.errors import ConfigError
 from zraft.job.script_env import ScriptEnvironment
+lazy from zraft.floating_ip.address import parse_all
 
 
 def address_warnings(config: Config) -> Iterator[str]:
@@ -17,10 +19,6 @@ def address_warnings(config: Config) -> Iterator[str]:
             calls[event] = call
     if not calls:
         return
-    from shutil import which  # noqa: PLC0415 - other clusters start faster without these
-
-    from zraft.floating_ip.address import parse_all  # noqa: PLC0415
-
     for event, call in calls.items():
         try:
             parse_all(call.addresses)

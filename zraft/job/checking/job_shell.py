@@ -15,6 +15,7 @@ from zraft.config.job.edit import JobEdit
 from zraft.config.job.job_record import JobRecord, project_entries
 from zraft.job.script_env import ScriptEnvironment, inherited
 from zraft.system.links import is_below
+lazy from zraft.job.shell_words import simple_commands
 
 _SESSION_VARIABLES = re.compile(
     r"""PATH|HOME|USER|LOGNAME|SHELL|HOSTNAME|MAIL|MOTD_SHOWN|LANG|LANGUAGE|LC_\w+|TMPDIR|SUDO_\w+
@@ -50,8 +51,6 @@ def record_of(environment: Mapping[str, str], edit: JobEdit) -> JobRecord | None
 
 def _searched_program(line: str) -> str:
     """Return the first program of a command line if the shell searches it on the PATH; else an empty text."""
-    from zraft.job.shell_words import simple_commands  # noqa: PLC0415 - nodes start faster without it
-
     first_command = next(simple_commands(line))
     name = next(iter(first_command.words), None)
     return "" if not name or "/" in name else name

@@ -13,6 +13,7 @@ import re
 import shlex
 import stat
 from typing import NamedTuple
+lazy from shutil import which
 
 import msgspec
 
@@ -250,8 +251,6 @@ def _command_line_error(script: _Script) -> str | None:
     """Return the advice for a missing program that seems to be a command for a shell; None for any other."""
     if os.path.lexists(script.path):
         return None
-    from shutil import which  # noqa: PLC0415 - needed only after a mistake
-
     base = os.path.dirname(script.config_path) or os.getcwd()
     written = script.path.removeprefix(base.rstrip("/") + "/")
     # It looks like a command if it has a blank, or is a bare name that has arguments or is on the PATH.

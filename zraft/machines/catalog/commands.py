@@ -291,7 +291,7 @@ def describe(command: bytes, *, with_values: bool = True) -> str:
     """
     try:
         decoded = decode_command(command)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return f"not a command of catalog ({len(command)} B)"
     match decoded:
         case RegisterBroker():

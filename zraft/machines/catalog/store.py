@@ -9,7 +9,6 @@ import shlex
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
-from typing import TypeVar
 
 import msgspec
 
@@ -61,7 +60,6 @@ RECORD_BYTES = 800
 BROKER_ID_BYTES = 40
 """What it counts for each broker id in the lists of a partition."""
 _DEFAULT_BOUNDS = Bounds()
-_Name = TypeVar("_Name")
 _encode = commands.encode
 _replace = msgspec.structs.replace
 
@@ -497,7 +495,7 @@ def _broker_ids(partition: Partition) -> set[int]:
     return {*partition.replicas, *partition.removing_replicas, *partition.adding_replicas}
 
 
-def _subtract(counts: Counter[_Name], names: Iterable[_Name]) -> None:
+def _subtract[Name](counts: Counter[Name], names: Iterable[Name]) -> None:
     """Subtract one from the count of each name, and drop counts of zero to save memory."""
     for name in names:
         counts[name] -= 1

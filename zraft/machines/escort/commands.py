@@ -174,7 +174,7 @@ def describe(command: bytes) -> str:
     """Describe a command on one line, like ``step 17 of march 3``; never raises, even for invalid bytes."""
     try:
         decoded = decode_command(command)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return f"not a command of escort ({len(command)} B)"
     match decoded:
         case Move(by):

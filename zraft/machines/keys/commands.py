@@ -139,7 +139,7 @@ def describe(command: bytes) -> str:
 def _decoded(command: bytes) -> Command | None:
     try:
         decoded: Command = decode_command(command)
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         return None
     return decoded
 

@@ -301,9 +301,9 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=4,
     """Carries out one of two lists of operations, in one revision, after all conditions have been compared."""
 
     conditions: list[Condition]
-    then: list["Operation"]
+    then: list[Operation]
     """If all conditions hold."""
-    otherwise: list["Operation"]
+    otherwise: list[Operation]
 
 
 Operation = Range | Write | Remove | Transaction
@@ -335,7 +335,7 @@ class TransactionResult(msgspec.Struct, frozen=True, array_like=True, gc=False, 
 
     succeeded: bool
     """Whether all conditions held."""
-    results: list["Written | Removed | Read | TransactionResult"]
+    results: list[Written | Removed | Read | TransactionResult]
     """One for each operation that was carried out."""
     revision: int
     """The store's revision after the transaction."""
@@ -638,7 +638,7 @@ def describe(command: bytes) -> str:
     """Describe a command on one line, like ``put a=..(256 B)``; never raises, even for invalid bytes."""
     try:
         decoded = decode_command(without_user(command)[1])
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return f"not a command of kv ({len(command)} B)"
     if isinstance(decoded, Expiring):
         return _describe_decoded(decoded.write) + (f" for {decoded.ttl_ms} ms" if decoded.ttl_ms else "")

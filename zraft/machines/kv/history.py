@@ -243,11 +243,11 @@ class History:
 
     # -- snapshots -----------------------------------------------------------------------------------------------------
 
-    def parts(self) -> Iterator["HistoryPart"]:
+    def parts(self) -> Iterator[HistoryPart]:
         """Return all of it as of this call, in parts for the chunks of a snapshot."""
         return _parts(self.first, list(chain.from_iterable(block.revisions for block in self._blocks)))
 
-    def restore(self, first: int, parts: Iterator["HistoryPart"], keys: dict[bytes, bytes]) -> None:
+    def restore(self, first: int, parts: Iterator[HistoryPart], keys: dict[bytes, bytes]) -> None:
         """Replace the changes by those of a snapshot.
 
         `keys` maps each current key to itself, so that the history shares these bytes objects with the store.

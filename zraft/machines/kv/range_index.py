@@ -8,11 +8,9 @@ from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from operator import itemgetter
-from typing import Generic, TypeVar
 
 from zraft.text import common_prefix
 
-Owner = TypeVar("Owner", bound=Hashable)
 STEM_BYTES_MAX = 128
 """Longer stems are truncated, to limit the number of distinct lengths that a lookup must try."""
 _START = itemgetter(0)
@@ -52,7 +50,7 @@ def stem_of(start: bytes, end: bytes) -> bytes:
     return stem[:STEM_BYTES_MAX]
 
 
-class RangeIndex(Generic[Owner]):
+class RangeIndex[Owner: Hashable]:
     """Owners of key ranges, indexed by the `stem_of` each range.
 
     The cost of a lookup grows with the number of distinct stem lengths, not of stems.

@@ -265,7 +265,7 @@ class KeyValueStore:
         """Apply a batch in one pass if it has only puts that certainly succeed; else do nothing, and return None."""
         try:
             puts = list(map(_decode_put, batch))
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+        except msgspec.MsgspecError, ValueError, RecursionError:
             return None
         if prefix and not all(put.key.startswith(prefix) for put in puts):
             return None

@@ -52,7 +52,7 @@ class Branch(msgspec.Struct, frozen=True):
     """The operations that a transaction carries out, once its conditions have been compared."""
 
     succeeded: bool
-    steps: list["Range | Write | Remove | Branch"]
+    steps: list[Range | Write | Remove | Branch]
 
 
 # The results of `commands`, in a form whose entries are already encoded.
@@ -75,7 +75,7 @@ class _Read(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
 
 class _Result(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
     succeeded: bool
-    results: list["_Written | _Removed | _Read | _Result"]
+    results: list[_Written | _Removed | _Read | _Result]
     revision: int
     term: int
 

@@ -52,7 +52,7 @@ def describe(command: bytes) -> str:
     """Describe a command on one line; never raises."""
     try:
         decoded = decode(command)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         return f"not a step of a handover ({len(command)} B)"
     return one_line(f"{decoded.step.name.lower()} of the state of {decoded.machine} ({len(decoded.piece)} B)")
 

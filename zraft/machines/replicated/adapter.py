@@ -197,7 +197,7 @@ class Adapter:
     def _request(self, data: bytes) -> Request:
         try:
             return decode_request(data)
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
             raise InvalidRequest("not a call of a method of a replicated class; use client.machine()") from None
 
     def _call(self, method: Method, request: Request, codec: int) -> bytes:
@@ -229,7 +229,7 @@ class Adapter:
         if type(result) in PLAIN:
             try:
                 return encode((_PLAIN_FORM, result))
-            except (OverflowError, UnicodeEncodeError):
+            except OverflowError, UnicodeEncodeError:
                 # The full codec can store a large int, and explains what is wrong with a str.
                 return self._answer(method, result, self._rules(method, request))
         return self._answer(method, result, self._rules(method, request))
@@ -433,7 +433,7 @@ class Adapter:
         self.flat_warning.note_state(described(orphans) or head.flattened)
         self.doubt_warning.note_state(head.doubted)
 
-    def as_compared(self) -> "Adapter":
+    def as_compared(self) -> Adapter:
         """Return a shallow copy whose snapshot gives the state digest. Before a migration, it has the legacy codec."""
         compared = copy(self)
         compared._is_compared = True
@@ -507,7 +507,7 @@ def _missing_zones(request: Request) -> list[str]:
         return []
     try:
         return missing_zones(chain(*request.exact.table.values, *request.exact.table.pools))
-    except (msgspec.MsgspecError, ValueError):  # All nodes refuse such a column.
+    except msgspec.MsgspecError, ValueError:  # All nodes refuse such a column.
         return []
 
 

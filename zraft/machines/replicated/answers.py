@@ -263,7 +263,7 @@ def _stand_in(value: Any) -> Any:
     try:
         require_size("", value, checked.ANSWER_VALUES_MAX, "")
         return legacy.sendable(msgspec.to_builtins(value, builtin_types=(bytes,), order="deterministic"))
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return _placeholder(value)
 
 

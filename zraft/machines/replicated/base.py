@@ -9,7 +9,7 @@ import msgspec
 
 from zraft.machines.machine import Applied
 from zraft.machines.replicated.annotations import copy_defaults
-from zraft.machines.replicated.calls import Command, Parameters, Query, Result
+from zraft.machines.replicated.calls import Command, Query
 from zraft.machines.replicated.checks import check
 from zraft.machines.replicated.reading import MARK, Mark
 
@@ -48,15 +48,21 @@ class Replicated(msgspec.Struct):
 
 
 class _MarksCommand(Protocol):
-    def __call__(self, method: Callable[Concatenate[Any, Parameters], Result], /) -> Command[Parameters, Result]: ...
+    def __call__[**Parameters, Result](
+        self, method: Callable[Concatenate[Any, Parameters], Result], /
+    ) -> Command[Parameters, Result]: ...
 
 
 class _MarksQuery(Protocol):
-    def __call__(self, method: Callable[Concatenate[Any, Parameters], Result], /) -> Query[Parameters, Result]: ...
+    def __call__[**Parameters, Result](
+        self, method: Callable[Concatenate[Any, Parameters], Result], /
+    ) -> Query[Parameters, Result]: ...
 
 
 @overload
-def command(method: Callable[Concatenate[Any, Parameters], Result], /) -> Command[Parameters, Result]: ...
+def command[**Parameters, Result](
+    method: Callable[Concatenate[Any, Parameters], Result], /
+) -> Command[Parameters, Result]: ...
 @overload
 def command(*, since: int = 1) -> _MarksCommand: ...
 def command(method: Any = None, /, *, since: int = 1) -> Any:
@@ -69,7 +75,9 @@ def command(method: Any = None, /, *, since: int = 1) -> Any:
 
 
 @overload
-def query(method: Callable[Concatenate[Any, Parameters], Result], /) -> Query[Parameters, Result]: ...
+def query[**Parameters, Result](
+    method: Callable[Concatenate[Any, Parameters], Result], /
+) -> Query[Parameters, Result]: ...
 @overload
 def query(*, since: int = 1) -> _MarksQuery: ...
 def query(method: Any = None, /, *, since: int = 1) -> Any:

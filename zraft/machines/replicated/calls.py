@@ -7,14 +7,10 @@ as an object, and that of `AsyncClient` as the class.
 
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
-from typing import Any, ParamSpec, Protocol, TypeVar, overload
-
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
-Result_co = TypeVar("Result_co", covariant=True)
+from typing import Any, Protocol, overload
 
 
-class Blocking(Protocol[Parameters, Result]):
+class Blocking[**Parameters, Result](Protocol):
     """The type of a replicated method that is called through the blocking `Client`."""
 
     def __call__(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> Result:
@@ -24,48 +20,48 @@ class Blocking(Protocol[Parameters, Result]):
         """Send the call without waiting; return a future for its result."""
 
 
-class Awaited(Protocol[Parameters, Result_co]):
+class Awaited[**Parameters, Result](Protocol):
     """The type of a replicated method that is called through `AsyncClient`."""
 
-    def __call__(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> Coroutine[Any, Any, Result_co]:
+    def __call__(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> Coroutine[Any, Any, Result]:
         """Return a coroutine that runs the method on the cluster."""
 
 
-class Answers(Protocol[Result_co]):
+class Answers[Result](Protocol):
     """The results of a watched query as they change."""
 
-    def __iter__(self) -> Iterator[Result_co]:
+    def __iter__(self) -> Iterator[Result]:
         """Yield the present answer, and then each that differs from the last."""
 
-    def until(self, predicate: Callable[[Result_co], object], timeout_s: float | None = None) -> Result_co:
+    def until(self, predicate: Callable[[Result], object], timeout_s: float | None = None) -> Result:
         """Return the first answer for which `predicate` is true; raise `TimeoutError` if there is none in time."""
 
 
-class AwaitedAnswers(Protocol[Result_co]):
+class AwaitedAnswers[Result](Protocol):
     """The results of a watched query as they change, for `AsyncClient`."""
 
-    def __aiter__(self) -> AsyncIterator[Result_co]:
+    def __aiter__(self) -> AsyncIterator[Result]:
         """Yield the present answer, and then each that differs from the last."""
 
-    async def until(self, predicate: Callable[[Result_co], object], timeout_s: float | None = None) -> Result_co:
+    async def until(self, predicate: Callable[[Result], object], timeout_s: float | None = None) -> Result:
         """Return the first answer for which `predicate` is true; raise `TimeoutError` if there is none in time."""
 
 
-class BlockingQuery(Blocking[Parameters, Result], Protocol[Parameters, Result]):
+class BlockingQuery[**Parameters, Result](Blocking[Parameters, Result], Protocol):
     """The type of a query method that is called or watched through the blocking `Client`."""
 
     def watch(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> Answers[Result]:
         """Watch the query: return an iterable of its results as they change."""
 
 
-class AwaitedQuery(Awaited[Parameters, Result_co], Protocol[Parameters, Result_co]):
+class AwaitedQuery[**Parameters, Result](Awaited[Parameters, Result], Protocol):
     """The type of a query method that is called or watched through `AsyncClient`."""
 
-    def watch(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> AwaitedAnswers[Result_co]:
+    def watch(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> AwaitedAnswers[Result]:
         """Watch the query: return an async iterable of its results as they change."""
 
 
-class Command(Protocol[Parameters, Result]):
+class Command[**Parameters, Result](Protocol):
     """A method that is marked with `command`."""
 
     @overload
@@ -74,7 +70,7 @@ class Command(Protocol[Parameters, Result]):
     def __get__(self, instance: object, owner: type, /) -> Blocking[Parameters, Result]: ...
 
 
-class Query(Protocol[Parameters, Result]):
+class Query[**Parameters, Result](Protocol):
     """A method that is marked with `query`."""
 
     @overload

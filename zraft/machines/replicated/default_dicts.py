@@ -91,6 +91,6 @@ def forget_read_keys(mappings: list[defaultdict[Any, Any]], sizes: list[int]) ->
     New keys come last, and each factory that can be stored gives a false value. Any other change is a mistake of the
     query, and stays for the checks that report it.
     """
-    for mapping, size in compress(zip(mappings, sizes, strict=True), map(lt, sizes, map(len, mappings))):
+    for mapping, size in compress(zip(mappings, sizes, strict=True), map(lt, sizes, map(len, mappings), strict=False)):
         while len(mapping) > size and not next(reversed(mapping.values())):
             mapping.popitem()

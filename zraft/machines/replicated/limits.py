@@ -50,7 +50,7 @@ class Member(msgspec.Struct, omit_defaults=True):
     """For a Literal: the `repr` of each value."""
     limits: str = ""
     """The limits of the value itself, as a JSON object."""
-    parts: dict[str, list["Member"]] = {}
+    parts: dict[str, list[Member]] = {}
     """The union for each part that has limits; see `_values_at` for the keys."""
     is_record: bool = False
 

@@ -150,7 +150,7 @@ def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
     """Return whether the fact `new` accepts every value that `old` accepts; `classes` names the class's records."""
     new_steps = _STEP.findall(new.place)
     old_steps = _STEP.findall(old.place)
-    if len(new_steps) > len(old_steps) or not all(map(_includes, new_steps, old_steps)):
+    if len(new_steps) > len(old_steps) or not all(map(_includes, new_steps, old_steps, strict=False)):
         return False
     if new.kind == ANYTHING:  # `Any` also covers all places below it.
         return not _KEPT_WITHOUT_ANNOTATION.isdisjoint((old.kind, _wider(old.kind)))

@@ -18,7 +18,7 @@ class QueryPlace(Applied, frozen=True):
     """How often `time_ms` was read, on all instances together. A frozen Struct cannot hold a count of its own."""
 
     @classmethod
-    def of(cls, at: Applied) -> "QueryPlace":
+    def of(cls, at: Applied) -> QueryPlace:
         """Copy an `Applied` into a `QueryPlace`."""
         return cls(*msgspec.structs.astuple(at))
 

@@ -78,7 +78,7 @@ def answer(interface: Interface | None, query: bytes) -> bytes:
     """Answer a query of ``zraft machine``; `interface` is None unless the class is `Replicated`."""
     try:
         asked = _decode(query[len(SHELL_MARK) :])
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         raise InvalidRequest("not a query of zraft machine") from None
     if isinstance(asked, ListMethods):
         signatures = None if interface is None else [_signature(each) for each in interface.methods.values()]

@@ -1,8 +1,7 @@
 """Describes annotations like `msgspec.inspect`, also those msgspec cannot decode: collections, models, unions."""
 
+import annotationlib
 import enum
-import importlib
-import inspect
 import re
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterator
@@ -241,15 +240,12 @@ def _unusable(kind: Any, error: BaseException) -> Unusable:
     for name, each in getattr(kind, "__dataclass_fields__", {}).items():
         if "InitVar" in str(each.type):
             return Unusable(kind, "an InitVar is not stored; make it a field", name)
-    if isinstance(error, KeyError):  # From msgspec before 0.23, for a field of attrs.
-        return Unusable(kind, "it has no type annotation; add one", str(error.args[0]))
     return Unusable(kind, str(error))
 
 
 def annotations_of(kind: type) -> dict[str, Any]:
-    """Return a class's own annotations; as text if Python 3.14 cannot evaluate them."""
+    """Return a class's own annotations; as text if they cannot be evaluated."""
     try:
-        return inspect.get_annotations(kind)
-    except NameError:
-        library = importlib.import_module("annotationlib")
-        return dict(library.get_annotations(kind, format=library.Format.STRING))
+        return annotationlib.get_annotations(kind)
+    except NameError, TypeError:
+        return annotationlib.get_annotations(kind, format=annotationlib.Format.STRING)

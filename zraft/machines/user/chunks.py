@@ -135,7 +135,7 @@ class _ChunkIterator:
         self.count = 0
         """How many chunks were read."""
 
-    def __iter__(self) -> "_ChunkIterator":
+    def __iter__(self) -> _ChunkIterator:
         return self
 
     def __next__(self) -> bytes:

@@ -46,7 +46,7 @@ def definition_of(defined: Any) -> str:
     try:
         file = inspect.getfile(inspect.unwrap(defined))
         _, line = inspect.getsourcelines(defined)
-    except (TypeError, OSError, SyntaxError, ValueError):  # There is no source, or it has changed since.
+    except TypeError, OSError, SyntaxError, ValueError:  # There is no source, or it has changed since.
         return ""
     return "" if file.startswith(_ZRAFT) else _place(file, line)
 

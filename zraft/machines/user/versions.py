@@ -8,7 +8,7 @@ the log and the snapshots may need it. A node that lacks any of it stops.
 """
 
 from collections.abc import Callable, Container, Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -23,10 +23,9 @@ from zraft.machines.user.chunks import restore
 from zraft.raft.types import Entry, EntryKind, Schema, Schemas
 from zraft.text import one_line
 from zraft.wire.requests import Batch, BatchHead, MachineView
-
-if TYPE_CHECKING:
-    from zraft.machines.replicated.adapter import Adapter
-    from zraft.machines.replicated.unsteady import Finding
+lazy from zraft.machines.replicated.adapter import Adapter
+lazy from zraft.machines.replicated.narrowing import packed, unpacked
+lazy from zraft.machines.replicated.unsteady import Finding
 
 THE_MACHINE = "the machine"
 """In a refusal, the name of a machine as a whole; the names of a schema stand for its parts."""
@@ -109,8 +108,6 @@ def _combined(schemas: list[Schema], pick: Callable[[list[int]], int], join: Cal
     """Return the union or the intersection of schemas: `join` combines their names, and `pick` their versions."""
     if all(each == schemas[0] for each in schemas):
         return schemas[0]
-    from zraft.machines.replicated.narrowing import packed, unpacked  # noqa: PLC0415 - most nodes have no class
-
     # A schema has its names in three groups. Each combined name goes into the first group whose `join` has it.
     names = join(*(set(each.names) for each in schemas))
     all_names = join(*(set(each.all_names) for each in schemas))
@@ -169,7 +166,7 @@ class OwnMachines:
         """Return the `Offer.replayed` of a machine."""
         return self.classes[name].offer.replayed if name in self.classes else set()
 
-    def refused_defaults(self, name: str) -> list["Finding"]:
+    def refused_defaults(self, name: str) -> list[Finding]:
         """Return the varying defaults for which a leader does not enable its class; see `Offer.refused_defaults`."""
         return self.classes[name].offer.refused_defaults(self.enabled.get(name)) if name in self.classes else []
 
@@ -271,7 +268,7 @@ class OwnMachines:
         return [one_line(f"the state machine {name} {text}") for name, text in texts if text]
 
 
-def _require_fit(name: str, machine: "Adapter", schema: Schema, before: Schema) -> None:
+def _require_fit(name: str, machine: Adapter, schema: Schema, before: Schema) -> None:
     """Raise `UnfitMachine` if a class has all names of a schema, but its defaults or annotations do not fit it."""
     if lost := machine.offer.lost_defaults(schema, before):
         raise UnfitMachine(
@@ -291,7 +288,7 @@ def _require_fit(name: str, machine: "Adapter", schema: Schema, before: Schema) 
         )
 
 
-def check_additions(name: str, machine: "Adapter", schema: Schema) -> None:
+def check_additions(name: str, machine: Adapter, schema: Schema) -> None:
     """Raise `UnfitMachine` if a class has gained a table of SQLModel, or a varying default, since `schema`."""
     if tables := machine.offer.tables(schema):
         raise UnfitMachine(*(f"the state machine {name} cannot store {each}" for each in tables))
@@ -314,5 +311,5 @@ def _machine_of(entry: Entry) -> str:
     """Return the machine of an entry; empty if it is no batch of commands, which `Machines` answers by itself."""
     try:
         return _decode_head(entry.data).machine if entry.kind == EntryKind.COMMAND else ""
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         return ""

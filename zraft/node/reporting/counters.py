@@ -10,7 +10,7 @@ import time
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from zraft.machines.kv.commands import CHANGES
 from zraft.raft.messages import Heartbeat, HeartbeatResponse
@@ -54,7 +54,6 @@ _WATCH_MACHINES = frozenset((CHANGES, QUERY_WATCHES))
 _OUTCOMES = (*(outcome.name.lower() for outcome in Outcome), "redirected")
 _REDIRECTED = len(Outcome)
 """The position of "redirected" in `_OUTCOMES`. Each other outcome is counted at its own number."""
-Value = TypeVar("Value")
 now_s = time.perf_counter
 
 
@@ -339,7 +338,7 @@ def process_use(started_ms: int) -> ProcessUse:
     )
 
 
-def _entry(table: dict[NodeId, Value], name: NodeId, make: Callable[[], Value]) -> Value:
+def _entry[Value](table: dict[NodeId, Value], name: NodeId, make: Callable[[], Value]) -> Value:
     """Return the counters of a peer in `table`, which are created for its first message."""
     return table.setdefault(name if len(table) < PEERS_MAX else "", make())
 

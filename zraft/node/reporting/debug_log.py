@@ -8,6 +8,7 @@ Each wrapper has all methods of its interface. Those that are of no interest for
 
 import platform
 from collections.abc import Callable, Iterable, Iterator
+lazy import importlib.metadata
 
 import msgspec
 from loguru import logger
@@ -36,8 +37,6 @@ _ELECTION_MESSAGES = PreVote | PreVoteResponse | RequestVote | RequestVoteRespon
 
 def log_startup(config: Config, node_id: NodeId, storage: Storage) -> None:
     """Log the versions, the configuration, and what the data directory contains."""
-    import importlib.metadata  # noqa: PLC0415 - without debug log, the node starts faster
-
     libraries = ", ".join(f"{name} {importlib.metadata.version(name)}" for name in ("pyzmq", "msgspec", "loguru"))
     logger.debug(
         "zraft {} on Python {}, {}; {}", __version__, platform.python_version(), libraries, platform.platform()

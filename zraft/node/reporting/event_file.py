@@ -265,7 +265,7 @@ class EventFile:
         """Return the event as JSON; no bytes if it cannot be encoded."""
         try:
             return events.as_json(event)
-        except (TypeError, ValueError, OverflowError):
+        except TypeError, ValueError, OverflowError:
             return b""
 
     def _sync(self) -> None:
@@ -304,7 +304,7 @@ class EventFile:
         self._answers.append((client, reply))
         self._bell.ring()
 
-    def _failed(self, ring: "Ring", error: OSError | MemoryError) -> None:
+    def _failed(self, ring: Ring, error: OSError | MemoryError) -> None:
         """Note that a ring cannot be used, and warn unless an earlier failure still lasts."""
         self._failed_rings.add(ring)
         if not self.failure:
@@ -330,7 +330,7 @@ def _reason(error: OSError | MemoryError) -> str:
 def _matches(line: bytes, request: PastEvents) -> bool:
     try:
         event = _decode_filtered(line)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return False  # Left by a crash.
     return event.wall_ms >= request.since_ms and (not request.kinds or event.kind in request.kinds)
 

@@ -117,5 +117,5 @@ def _parse_record(line: bytes) -> _Record | None:
             return msgspec.json.decode(line, type=_Record)
         moment, _level, node, _role, _term, message = line.decode("utf-8", "replace").split(maxsplit=5)
         return _Record(datetime.fromisoformat(moment), node, message)
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         return None

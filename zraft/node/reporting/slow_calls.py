@@ -29,7 +29,6 @@ from zraft.node.reporting import log_sinks
 from zraft.node.reporting.slow_queries import SlowQueries
 from zraft.system import call_record
 from zraft.system.clock import boot_ms
-from zraft.system.threads import current_frames
 from zraft.text import one_line
 from zraft.wire.confidential import Confidential
 
@@ -213,7 +212,7 @@ class SlowCalls:
                 due_ms = max(2_000 * LOOK_EVERY_S, self._long_ms)
             if (took_ms := boot_ms() - began_ms) >= due_ms:
                 due_ms = took_ms + min(took_ms, REMINDED_MS_MAX)
-                where = with_place(f"a {call[1]}", _place_within_call(current_frames().get(main)))
+                where = with_place(f"a {call[1]}", _place_within_call(sys._current_frames().get(main)))
                 logger.warning("the state machine {} has been in {} for {:.0f} s", call[0], where, took_ms / 1_000)
             if self._is_overdue():
                 signal.pthread_kill(main, _INTERRUPTING)

@@ -55,7 +55,7 @@ class LastWrite:
 def _is_of_client(entry: Entry) -> bool:
     try:
         return entry.kind == EntryKind.COMMAND and _decode_head(entry.data).session != OWN_SESSION
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return False  # The state machines have refused it too.
 
 

@@ -186,7 +186,7 @@ def _judge(request: Any, batch: bytes | None, key: Key) -> tuple[str, int]:
         case Commands():
             try:
                 head = _decode_head(batch or b"")
-            except (msgspec.MsgspecError, ValueError, RecursionError):
+            except msgspec.MsgspecError, ValueError, RecursionError:
                 return "not a batch of commands", 0
             return rights.COMMANDS.get(head.machine, rights.OWN_COMMANDS).refusal(key), head.session
         case CloseSession():
@@ -208,6 +208,6 @@ def _watch_refusal(request: Queries, key: Key) -> str:
             confinement.check_range(confinement.Bounds(key, (key.prefix,)), start, end)
     except AccessDenied as refusal:
         return str(refusal)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return "not a watch"
     return ""

@@ -18,7 +18,6 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from math import inf
 from struct import Struct
-from typing import TypeVar
 
 import msgspec
 
@@ -44,7 +43,6 @@ _DUE = Struct("!dQ")
 """Packs a due time and a lease number into a sort key. Positive numbers sort as their bytes do."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
-Decoded = TypeVar("Decoded")
 
 
 class _Timer(msgspec.Struct):
@@ -206,9 +204,9 @@ def _revoked_by(entries: Iterable[Entry]) -> Iterator[int]:
             yield decoded.lease
 
 
-def _decoded(decode: Callable[[bytes], Decoded], data: bytes) -> Decoded | None:
+def _decoded[Decoded](decode: Callable[[bytes], Decoded], data: bytes) -> Decoded | None:
     """Decode `data`; return None if it is invalid, and so will be refused when it is applied."""
     try:
         return decode(data)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return None

@@ -105,7 +105,7 @@ class QueryWatches:
             self._reply(previous)
         try:
             watched = [_decode(each) for each in request.queries]
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+        except msgspec.MsgspecError, ValueError, RecursionError:
             self._refuse(name, request.id, Outcome.INVALID, "not a watched query")
             return
         client = _Client(name, request, key, now + QUERY_WATCH_S * 1_000)

@@ -119,7 +119,7 @@ class Watches:
                 ranges = client.query.ranges
             else:
                 ranges = decode_watch(request.queries[0]).ranges
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+        except msgspec.MsgspecError, ValueError, RecursionError:
             self._refuse(name, request.id, Outcome.INVALID, "not a watch")
             return
         if space is None or space.history is None:

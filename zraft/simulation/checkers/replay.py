@@ -143,7 +143,7 @@ class LogChecker:
         if operation.kind is Kind.CLOSE and not _closes(entry, operation):
             raise _violation(operation, f"entry {entry.index} does not close that session")
 
-    def _check_batch(self, outcome: "EntryOutcome", batch: Batch) -> None:
+    def _check_batch(self, outcome: EntryOutcome, batch: Batch) -> None:
         """Compare a batch that is carried out at this entry with its operations."""
         index = outcome.entry.index
         operations = self._batches.get((batch.session, batch.sequence), [])
@@ -344,7 +344,7 @@ def answer_to(name: str, call: Callable[[], bytes], level: int = FEATURE_LEVEL, 
         return bytes([Answer.DONE]) + (call() if is_strict else failures.as_bytes(call()))
     except (InvalidRequest, StoreFull) as error:
         return failures.refusal_answer(error, with_code=not is_command or level >= feature_level.CODES)
-    except (KeyboardInterrupt, MemoryError):
+    except KeyboardInterrupt, MemoryError:
         raise
     except BaseException as error:  # noqa: BLE001 - any exception of a machine becomes the answer
         return failures.failure_answer(name, error, level, is_command=is_command)

@@ -25,7 +25,7 @@ WEIGHTS = (1, 3, 9)
 """How often a method is called. Each simulation draws a weight per method, so a queue grows in some runs only."""
 
 
-def calls_of(machine: StateMachine) -> "Calls":
+def calls_of(machine: StateMachine) -> Calls:
     """Return the calls for a machine of either kind."""
     return AnnotatedCalls(machine) if isinstance(machine, Adapter) else Calls(machine)
 

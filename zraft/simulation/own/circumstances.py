@@ -71,5 +71,4 @@ def _set_class_method(kind: type, name: str, function: Callable[..., Any]) -> No
     (attributes,) = gc.get_referents(vars(kind))
     _REPLACED.append(attributes[name])
     attributes[name] = classmethod(function)
-    # Python caches the methods of classes. The function that clears that cache has a new name since 3.13.
-    (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()
+    sys._clear_internal_caches()  # Python caches the methods of classes.

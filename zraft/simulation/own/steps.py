@@ -103,7 +103,7 @@ class CommandCounts(msgspec.Struct):
             self._add(name, Ending.REFUSED.value if is_refusal(calls, step, outcome) else ending.value, 1)
 
     @classmethod
-    def of(cls, calls: Calls, ended: Iterable[tuple[Step, Outcome]]) -> "CommandCounts":
+    def of(cls, calls: Calls, ended: Iterable[tuple[Step, Outcome]]) -> CommandCounts:
         """Return the counts of some steps. Commands that are not among them have zeros."""
         counts = cls({name: _zeros() for name in calls.names})
         for step, outcome in ended:
@@ -113,7 +113,7 @@ class CommandCounts(msgspec.Struct):
     def _add(self, name: str, ending: str, times: int) -> None:
         self.commands.setdefault(name, _zeros())[ending] += times
 
-    def add(self, other: "CommandCounts") -> None:
+    def add(self, other: CommandCounts) -> None:
         """Add the counts of another simulation."""
         for name, counts in other.commands.items():
             for ending, times in counts.items():

@@ -107,7 +107,7 @@ class Twin:
         try:
             self._connection.send_bytes(msgspec.msgpack.encode(job))
             return msgspec.msgpack.decode(self._connection.recv_bytes(), type=Done)
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             return Done(trouble=f"the process that runs the class has ended, with status {self._process.wait()}")
 
 

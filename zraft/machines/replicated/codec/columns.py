@@ -74,7 +74,7 @@ class Node(Place):
     made: list[Any]
     """All values decoded so far; `values` has those of the current slice."""
 
-    def __init__(self, parent: "Node | None", shape: Shape, step: str = "") -> None:
+    def __init__(self, parent: Node | None, shape: Shape, step: str = "") -> None:
         self.parent = parent
         self.step = step
         self.shape: Shape = parent.shape if parent is not None and parent.shape in (SKIPPED, CLASSLESS) else shape

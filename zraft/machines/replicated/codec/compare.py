@@ -59,7 +59,7 @@ class _Pair(Place):
 
     __slots__ = ("copies", "kind", "values")
 
-    def __init__(self, parent: "_Pair | None", values: list[Any], copies: list[Any], step: str = "") -> None:
+    def __init__(self, parent: _Pair | None, values: list[Any], copies: list[Any], step: str = "") -> None:
         self.parent = parent
         self.step = step
         self.values = values
@@ -67,7 +67,7 @@ class _Pair(Place):
         self.kind: type | None = None
         """The type of all values and copies, if that is known already."""
 
-    def where(self, chosen: Iterable[object], kind: type | None = None) -> "_Pair":
+    def where(self, chosen: Iterable[object], kind: type | None = None) -> _Pair:
         """Return a pair with only the values and copies for which the mask `chosen` is true."""
         marks = list(chosen)
         pair = _Pair(self, list(compress(self.values, marks)), list(compress(self.copies, marks)))
@@ -123,8 +123,8 @@ class Comparer:
         if self._checks_sharing or self._attributes:
             for pair in self._objects:
                 # This fills `_copy_of`, which the attributes need too. So `list` consumes all of it in any case.
-                first_copies = map(self._copy_of.setdefault, map(id, pair.values), pair.copies)
-                if any(list(map(is_not, first_copies, pair.copies))) and self._checks_sharing:
+                first_copies = map(self._copy_of.setdefault, map(id, pair.values), pair.copies, strict=False)
+                if any(list(map(is_not, first_copies, pair.copies, strict=False))) and self._checks_sharing:
                     raise Refused(pair.path, "holds an object that would not stay one with its other places")
         self._is_in_fields = False
         differing = {}
@@ -251,7 +251,7 @@ class Comparer:
 
     def _others(self, pair: _Pair) -> None:
         """Compare objects that have no ``==``, such as a lock, by their `__getstate__` or `repr`."""
-        pair = pair.where(map(is_not, pair.values, pair.copies))
+        pair = pair.where(map(is_not, pair.values, pair.copies, strict=False))
         self._opaque.append(pair)
         pair = pair.where(not callable(each) for each in pair.values)
         values, copies = ([_shown(each) for each in side] for side in (pair.values, pair.copies))
@@ -280,7 +280,7 @@ def _has_same_bytes(pair: _Pair) -> bool:
     """Return whether primitives of mixed types encode to the same bytes. That is faster than splitting them by type."""
     try:
         return encode(pair.values) == encode(pair.copies)
-    except (OverflowError, UnicodeEncodeError):
+    except OverflowError, UnicodeEncodeError:
         return False
 
 

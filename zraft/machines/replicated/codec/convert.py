@@ -206,7 +206,7 @@ class Converter:
             given = [*value, *defaults[len(defaults) + len(value) - len(shape.row) :]]
             items = yield from self._each(zip(given, shape.row, count()))
         self.is_simple &= kind is not deque
-        if type(value) is kind and len(items) == len(value) and all(map(is_, items, value)):
+        if type(value) is kind and len(items) == len(value) and all(map(is_, items, value, strict=False)):
             return value
         if kind is deque:
             return kind(items, getattr(value, "maxlen", None))
@@ -233,7 +233,7 @@ class Converter:
         )
         kind = type(value) if is_kept else shape.mapping
         self.is_simple &= kind is dict
-        if is_kept and all(map(is_, keys, value)) and all(map(is_, items, value.values())):
+        if is_kept and all(map(is_, keys, value, strict=False)) and all(map(is_, items, value.values(), strict=False)):
             return value
         converted = dict(zip(keys, items, strict=True))
         if len(converted) < len(value):

@@ -269,5 +269,5 @@ def _token_of(value: Any) -> object:
         return kind, token
     try:
         return kind, scalar_of(kind).write([value])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return object()

@@ -171,7 +171,11 @@ def _structs(record: Record, columns: list[list[Any]], count: int) -> list[Any]:
     kind = record.kind
     names = record.kind.__struct_fields__
     # If `__match_args__` has all fields, none of them is keyword-only.
-    if columns and kind.__match_args__ == names and (made := _call_or_none(list, map(kind, *columns))) is not None:
+    if (
+        columns
+        and kind.__match_args__ == names
+        and (made := _call_or_none(list, map(kind, *columns, strict=False))) is not None
+    ):
         return made  # type: ignore[no-any-return]
     rows = zip(*columns, strict=True) if columns else repeat((), count)
     return [_struct(kind, dict(zip(names, row, strict=True))) for row in rows]

@@ -140,7 +140,7 @@ def _read_times(data: msgspec.Raw, *, has_dates: bool) -> list[Any]:
         column.times[position] = column.times[position].replace(fold=1)
     zones = map([_zone(each) for each in column.zones].__getitem__, column.zone_numbers)
     if has_dates:
-        return list(map(Real.datetime.combine, column.dates, column.times, zones))
+        return list(map(Real.datetime.combine, column.dates, column.times, zones, strict=False))
     return [each.replace(tzinfo=zone) for each, zone in zip(column.times, zones, strict=True)]
 
 

@@ -47,11 +47,11 @@ class Shape:
     sequence: Any = None
     """The annotated sequence type, as `mapping` is the annotated dict type; None if none is accepted."""
     mapping: Any = None
-    row: "tuple[Shape, ...] | None" = None
+    row: tuple[Shape, ...] | None = None
     """The shape of each item of a tuple of fixed length."""
-    keyed: "dict[str, Shape] | None" = None
+    keyed: dict[str, Shape] | None = None
     """The shape of a TypedDict's value for each key; `required` has the mandatory keys."""
-    common: "Shape | None" = None
+    common: Shape | None = None
     """One shape that fits all items of a tuple or TypedDict; None if their classes differ.
 
     It is the item shape that a list or dict annotation for the same values would have.
@@ -59,10 +59,10 @@ class Shape:
     begins_with_record = False
     """Whether a union names a record before its dict."""
     required: frozenset[str] = frozenset()
-    item: "Shape"
+    item: Shape
     """The shape of a sequence's items, as `key` and `value` are those of a mapping's."""
-    key: "Shape"
-    value: "Shape"
+    key: Shape
+    value: Shape
 
     def __init__(self) -> None:
         self.scalars: set[type] = set()
@@ -134,7 +134,7 @@ class Shape:
         kind_of = wire_type if is_wire else lambda kind: kind
         return next((each for each in found if kind_of(type(each)) is kind_of(type(value))), found[0])
 
-    def is_later(self, record: "Record") -> bool:
+    def is_later(self, record: Record) -> bool:
         """Return whether an earlier record of the union has the same tag, so that only the name tells them apart."""
         return self.first_by_tag.get(record.tag, record) is not record
 
@@ -142,7 +142,7 @@ class Shape:
         """Return the error message for a value of the wrong type, in the words of msgspec."""
         return f"Expected `{' | '.join(self.names)}`, got `{type(value).__name__}`"
 
-    def record_of(self, kind: type) -> "Record | None":
+    def record_of(self, kind: type) -> Record | None:
         """Return the `Record` for a class; None unless it is an annotated class or a subclass of one."""
         for each in self.records:
             if each.kind is kind:
@@ -201,18 +201,18 @@ class Record:
         self._is_generic = self.kind is not info.cls
         self._subclasses: dict[str, Record] = {}
 
-    def subclass(self, kind: type) -> "Record | None":
+    def subclass(self, kind: type) -> Record | None:
         """Return the `Record` of a subclass; None if its name does not identify it, or an annotation is invalid."""
         known = self._subclasses.get(kind.__name__)
         if known is None or known.kind is not kind:
             known = self._look_up(kind.__name__)
         return known if known is not None and known.kind is kind else None
 
-    def named(self, name: str) -> "Record | None":
+    def named(self, name: str) -> Record | None:
         """Return the record of the subclass with a name; None if this process has none."""
         return self._subclasses.get(name) or self._look_up(name)
 
-    def _look_up(self, name: str) -> "Record | None":
+    def _look_up(self, name: str) -> Record | None:
         """Find the subclass with this name, and build and cache its `Record`."""
         if (kind := subclasses_of(self.kind).get(name)) is None:
             return None

@@ -166,7 +166,7 @@ class Place:
 
     __slots__ = ("parent", "step")
 
-    def __init__(self, parent: "Place | None", step: str = "") -> None:
+    def __init__(self, parent: Place | None, step: str = "") -> None:
         self.parent = parent
         self.step = step
 

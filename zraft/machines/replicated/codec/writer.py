@@ -71,7 +71,7 @@ class Job(Place):
 
     __slots__ = ("keys", "kinds", "kinds_above", "number", "shape", "values")
 
-    def __init__(self, parent: "Job | None", values: Sequence[Any], shape: Shape, step: str = "") -> None:
+    def __init__(self, parent: Job | None, values: Sequence[Any], shape: Shape, step: str = "") -> None:
         self.parent = parent
         self.step = step
         self.values = values
