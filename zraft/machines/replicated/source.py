@@ -1,6 +1,6 @@
 """Static analysis of a user's modules, for `unsteady`: what a name stands for, and which expression gave its value.
 
-It reads the source and the objects that exist already, and runs none of the user's code.
+It reads the source and the objects that exist already, and runs none of the user's code but its lazy imports.
 """
 
 import ast
@@ -12,6 +12,7 @@ from importlib.util import resolve_name
 from types import CellType, ModuleType
 from typing import Any, NamedTuple
 
+from zraft.machines.replicated.reading import global_of
 from zraft.machines.user.tracebacks import is_standard_file
 
 _DEFINITIONS = (ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
@@ -38,11 +39,11 @@ class Scope(NamedTuple):
             return None
         binding, scope = self.binding(node.id, node.lineno)
         if node.id in self.known or len(scope.nodes) == 1:  # A scope with only one node is the module.
-            return self.known.get(node.id, vars(self.module).get(node.id))
+            return self.known.get(node.id, global_of(self.module, node.id))
         module, name = self._imported(binding, node.id)
         return getattr(module, name, None) if name else module
 
-    def binding(self, name: str, line: int = sys.maxsize) -> tuple[Any, "Scope"]:
+    def binding(self, name: str, line: int = sys.maxsize) -> tuple[Any, Scope]:
         """Return the last statement or parameter that binds a name for a use in `line`, if any, and its scope."""
         for depth, body in enumerate(self.nodes):
             # Depth 0 is this body, where only earlier lines count. As in Python, an enclosing class is skipped.
@@ -51,7 +52,7 @@ class Scope(NamedTuple):
                 return found[-1], self._replace(nodes=self.nodes[depth:])
         return None, self._replace(nodes=self.nodes[-1:])
 
-    def origins(self, node: ast.AST) -> Iterator[tuple[ast.AST, "Scope"]]:
+    def origins(self, node: ast.AST) -> Iterator[tuple[ast.AST, Scope]]:
         """Yield what was assigned to a dotted name, also in another module."""
         if isinstance(node, ast.Name):
             yield from self._assigned(node.id, node.lineno)
@@ -62,7 +63,7 @@ class Scope(NamedTuple):
 
     def _assigned(
         self, name: str, line: int = sys.maxsize, passed: tuple[ModuleType, ...] = ()
-    ) -> Iterator[tuple[ast.AST, "Scope"]]:
+    ) -> Iterator[tuple[ast.AST, Scope]]:
         """Yield the expression that was assigned to a name, with its scope, following imports.
 
         `passed` has the modules that were searched already, since imports may be circular.
@@ -96,7 +97,7 @@ def scope_of(defined: Any) -> Scope | None:
         return None
     try:
         nodes: tuple[Any, ...] = (_parse(inspect.getsource(module)),)
-    except (OSError, TypeError, SyntaxError):  # There is no source, or it has changed since.
+    except OSError, TypeError, SyntaxError:  # There is no source, or it has changed since.
         return None
     # Descend from the module along the qualified name.
     names = () if defined is module else defined.__qualname__.replace(".<locals>", "").split(".")

@@ -1,0 +1,91 @@
+"""Classes whose annotations and imports Python evaluates only when they are used."""
+
+import importlib
+import sys
+
+import pytest
+
+import zraft.testing
+from zraft.errors import ConfigError
+from zraft.machines.replicated.adapter import Adapter
+
+HEAD = "import builtins, dataclasses, datetime, typing, zraft\nfrom datetime import date\n"
+LIST = """
+class Own(zraft.Replicated):
+    items: {field} = []
+
+    @zraft.query
+    def list(self) -> {result}:
+        return self.items
+"""
+RECORDS = "import dataclasses\n@dataclasses.dataclass\nclass Order:\n    price: int\n"
+SHOP = """
+lazy from zr_records import Order
+lazy import zr_not_installed
+
+class Own(zraft.Replicated):
+    things: dict[str, typing.Any] = {}
+"""
+STAMPS = """
+lazy from uuid import uuid4
+
+@dataclasses.dataclass
+class Note:
+    id: str = dataclasses.field(default_factory=lambda: str(uuid4()))
+
+class Own(zraft.Replicated):
+    notes: list[Note] = []
+
+    @zraft.command
+    def add(self) -> None:
+        self.notes.append(Note())
+"""
+
+
+@pytest.fixture
+def load(tmp_path, monkeypatch):
+    """Import the class Own from a source, as a new process would."""
+    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "zr_records.py").write_text(RECORDS)
+
+    def load(source):
+        sys.modules.pop("zr_deferred", None)
+        (tmp_path / "zr_deferred.py").write_text(HEAD + source)
+        importlib.invalidate_caches()
+        return importlib.import_module("zr_deferred").Own
+
+    yield load
+    for name in ("zr_deferred", "zr_records"):
+        sys.modules.pop(name, None)
+
+
+@pytest.mark.parametrize(
+    ("field", "result"), [("list[str]", "builtins.list[str]"), ("builtins.list[str]", "list[str]"), ("list[str]",) * 2]
+)
+def test_method_that_hides_a_type_is_named_once_with_the_fix(load, field, result):
+    with pytest.raises(ConfigError) as raised:
+        zraft.testing.machine(load(LIST.format(field=field, result=result)))
+    assert str(raised.value) == "Own.list hides the type list in the annotations of its class; write builtins.list"
+
+
+def test_hidden_type_of_a_base_class_is_named(load):
+    source = "class Base(zraft.Replicated):\n    day: date | None = None\n    @property\n    def date(self): ...\n"
+    with pytest.raises(ConfigError, match="Base.date hides the type date .* write the type with its module"):
+        zraft.testing.machine(load(source + "class Own(Base): ..."))
+
+
+@pytest.mark.parametrize("result", ["builtins.list[str]", "'list[str]'"])
+def test_method_may_have_the_name_of_a_type(load, result):
+    assert zraft.testing.machine(load(LIST.format(field="builtins.list[str]", result=result))).list() == []
+
+
+def test_record_of_a_lazy_import_keeps_its_class_at_a_restart(load):
+    node = Adapter(load(SHOP))
+    node.state.things["a"] = order = sys.modules["zr_deferred"].Order(3)
+    (restarted := Adapter(load(SHOP))).restore(list(node.snapshot()))
+    assert restarted.state.things == {"a": order}
+
+
+def test_default_that_varies_is_found_behind_a_lazy_import(load):
+    with pytest.raises(ConfigError, match="Note.id"):
+        zraft.testing.machine(load(STAMPS))
