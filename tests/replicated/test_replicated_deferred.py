@@ -1,6 +1,7 @@
 """Classes whose annotations and imports Python evaluates only when they are used."""
 
 import importlib
+import subprocess
 import sys
 
 import pytest
@@ -89,3 +90,29 @@ def test_record_of_a_lazy_import_keeps_its_class_at_a_restart(load):
 def test_default_that_varies_is_found_behind_a_lazy_import(load):
     with pytest.raises(ConfigError, match="Note.id"):
         zraft.testing.machine(load(STAMPS))
+
+
+@pytest.mark.medium
+def test_limits_on_dates_hold_after_freezegun_has_carried_out_the_lazy_imports(tmp_path):
+    program = """
+import datetime, freezegun, typing, zraft
+for _ in range(3):  # Each time finds the lazy imports of the modules that the time before has loaded.
+    with freezegun.freeze_time("2030-01-01"):
+        pass
+import pydantic, pytest
+
+class Diary(zraft.Replicated):
+    @zraft.command
+    def add(self, day: typing.Annotated[datetime.date, pydantic.Field(gt=datetime.date(2020, 1, 1))]) -> None: ...
+
+    @zraft.command
+    def echo(self, at: pydantic.AwareDatetime) -> pydantic.AwareDatetime:
+        return at
+
+diary, now = zraft.testing.machine(Diary), datetime.datetime.now(datetime.UTC)
+assert diary.echo(now) == now
+diary.add(datetime.date(2021, 1, 1))
+with pytest.raises(TypeError, match="greater than"):
+    diary.add(datetime.date(2019, 1, 1))
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, cwd=tmp_path)

@@ -22,6 +22,7 @@ import msgspec
 
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.records import layout_of
+from zraft.machines.replicated.real_time import Real
 from zraft.machines.replicated.type_info import ANNOTATION_ERRORS
 
 _NAMES = frozenset({"gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern"}).union(
@@ -33,9 +34,7 @@ _MODULES = ("annotated_types", "pydantic.types", "pydantic.functional_validators
 _IRRELEVANT = frozenset({"strict", "fail_fast", "union_mode", "documentation"})
 """The options that are no limits. The conversion of arguments is strict in any case."""
 _ZONE_MARKERS = ("AwareDatetime", "NaiveDatetime")
-_TEXTS = {
-    each.__name__: each for each in (Decimal, datetime.datetime, datetime.date, datetime.time, datetime.timedelta)
-}
+_TEXTS = {each.__name__: each for each in (Decimal, Real.datetime, Real.date, datetime.time, datetime.timedelta)}
 """The types of bounds that JSON lacks. Such a bound is written as its type's name and a text."""
 _OWN_VALIDATOR = frozenset({int, float, str, bytes, list, tuple, dict, UUID, *_TEXTS.values()})
 """The types whose values pydantic checks as such. It checks others, such as a deque, as `Any`."""
@@ -90,7 +89,7 @@ class Reader:
         if kind.__name__ in _ZONE_MARKERS:
             limits = limits | {"type": kind.__name__}
         else:
-            self._has_validator |= meant in (str, datetime.datetime, datetime.date)  # As `EmailStr` and `PastDate`.
+            self._has_validator |= meant in (str, Real.datetime, Real.date)  # As `EmailStr` and `PastDate`.
         return self._members(meant, limits)
 
     def _member(self, kind: Any, arguments: tuple[Any, ...], limits: dict[str, Any]) -> Member:

@@ -4,7 +4,6 @@ pydantic is optional, so its classes are looked up in ``sys.modules``: if the us
 can be a model. Only decoding a URL or a secret imports it.
 """
 
-import datetime
 import inspect
 import ipaddress
 import sys
@@ -16,6 +15,8 @@ from typing import Any, Optional
 import msgspec
 from msgspec import inspect as types
 
+from zraft.machines.replicated.real_time import Real
+
 # The names of the slots of a pydantic model.
 FIELDS_SET = "__pydantic_fields_set__"
 EXTRA = "__pydantic_extra__"
@@ -24,8 +25,8 @@ PRIVATE = "__pydantic_private__"
 _MARKERS: dict[str, Any] = {
     "EmailStr": str,
     "JsonValue": Any,
-    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime.datetime),
-    **dict.fromkeys(("PastDate", "FutureDate"), datetime.date),
+    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), Real.datetime),
+    **dict.fromkeys(("PastDate", "FutureDate"), Real.date),
     "IPvAnyAddress": ipaddress.IPv4Address | ipaddress.IPv6Address,
     "IPvAnyNetwork": ipaddress.IPv4Network | ipaddress.IPv6Network,
     "IPvAnyInterface": ipaddress.IPv4Interface | ipaddress.IPv6Interface,

@@ -12,7 +12,8 @@ import msgspec
 from msgspec import inspect as types
 
 from zraft.machines.replicated import models
-from zraft.machines.replicated.codec.scalars import SCALARS, Real, is_textual
+from zraft.machines.replicated.codec.scalars import SCALARS, is_textual
+from zraft.machines.replicated.real_time import Real
 from zraft.orderedset import OrderedSet
 
 COLLECTIONS: dict[type, type] = {deque: list, OrderedSet: list, Counter: dict, OrderedDict: dict, defaultdict: dict}

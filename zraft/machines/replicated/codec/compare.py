@@ -21,8 +21,9 @@ from typing import Any
 from zraft.machines.replicated.annotations import PLAIN, SEQUENCE
 from zraft.machines.replicated.codec.doubts import CACHE, doubt_about, is_frozen
 from zraft.machines.replicated.codec.records import Attribute, Layout, flattened, layout_of, values_of
-from zraft.machines.replicated.codec.scalars import Real, is_pydantic_zone
+from zraft.machines.replicated.codec.scalars import is_pydantic_zone
 from zraft.machines.replicated.codec.table import MAPPINGS, Place, Refused, encode, joined
+from zraft.machines.replicated.real_time import Real
 
 _EQUAL_IS_SAME = PLAIN - {float}
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")

@@ -25,10 +25,10 @@ from zraft.machines.replicated import models
 from zraft.machines.replicated.annotations import PLAIN, SEQUENCE, conversion_for, default_of, has_class, set_field
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.records import flattened, layout_of
-from zraft.machines.replicated.codec.scalars import Real
 from zraft.machines.replicated.codec.shapes import ANY, Record, Shape
 from zraft.machines.replicated.codec.sharing import long_texts
 from zraft.machines.replicated.codec.trampoline import Call, run
+from zraft.machines.replicated.real_time import Real
 from zraft.orderedset import OrderedSet
 
 _CONTAINERS = (*SEQUENCE, *table.SETS, dict)

@@ -3,7 +3,7 @@
 import functools
 import zoneinfo
 from collections.abc import Callable, Iterable, Sequence
-from datetime import date, datetime, time, timedelta, timezone, tzinfo
+from datetime import date, time, timedelta, timezone, tzinfo
 from decimal import Decimal
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
 from itertools import compress, count, repeat
@@ -19,6 +19,7 @@ from msgspec.msgpack import Decoder, Ext
 from zraft.machines.failures import MissingZone
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.table import ABSENT, Absent, Column, Unreadable, encode
+from zraft.machines.replicated.real_time import Real
 
 PLAIN_KIND = "plain"
 """The kind of a column of `PLAIN` values."""
@@ -40,13 +41,6 @@ class Scalar(NamedTuple):
     """The class by which `msgspec.inspect` describes this type."""
     examples: tuple[str, ...] = ()
     """Sample values, only for a type that msgspec and zraft 0.11 lack. Such a type is stored as its `str`."""
-
-
-class Real:
-    """The real `datetime` and `date` classes, kept here since freezegun replaces them in each module's globals."""
-
-    datetime: Any = next(each for each in datetime.__mro__ if each.__module__ == "datetime")
-    date: Any = datetime.__base__
 
 
 class _Times(msgspec.Struct, array_like=True, gc=False):

@@ -30,7 +30,6 @@ from zraft.machines.replicated.codec.records import Attribute, Layout, flattened
 from zraft.machines.replicated.codec.scalars import (
     SCALARS,
     TIMES,
-    Real,
     foreign_zone,
     is_pydantic_zone,
     is_textual,
@@ -41,6 +40,7 @@ from zraft.machines.replicated.codec.scalars import (
 from zraft.machines.replicated.codec.shapes import ANY, BUILT_IN, Record, Shape, wire_type
 from zraft.machines.replicated.codec.sharing import SIZE_MAX, SharedObjects, contains_itself, long_texts
 from zraft.machines.replicated.codec.table import CURRENT, TEXT_PER_VALUE, Column, Place, Refused, Rules, Table, encode
+from zraft.machines.replicated.real_time import Real
 from zraft.orderedset import OrderedSet
 
 Root = tuple[str, Any, Shape]
