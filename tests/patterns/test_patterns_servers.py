@@ -14,8 +14,8 @@ from tests.support.awaiting import PATIENCE_S, alive, eventually
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.processes
-UWSGI = shutil.which("uwsgi", path=f"{Path(sys.executable).parent}:{os.environ.get('PATH', '')}")
-needs_uwsgi = pytest.mark.skipif(UWSGI is None, reason="uwsgi is not installed")
+UWSGI = shutil.which("pyuwsgi", path=f"{Path(sys.executable).parent}:{os.environ.get('PATH', '')}")
+needs_uwsgi = pytest.mark.skipif(UWSGI is None, reason="pyuwsgi is not installed")
 STEP = """
 import os, time
 def step():
@@ -37,8 +37,8 @@ def uwsgi(module, *more):
         "-p2",
         "-T",
         "--die-on-term",
-        "-H",
-        sys.prefix,
+        "--binary-path",  # Or a reload would leave the virtual environment.
+        sys.executable,
         "--http-socket",
         place,
         "-w",
