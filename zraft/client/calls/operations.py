@@ -28,7 +28,10 @@ type Work[Result] = Call[Result] | Program[Result]
 def operation[Part, **Parameters, Result](
     build: Callable[Concatenate[Part, Parameters], Work[Result]],
 ) -> Callable[Concatenate[Part, Parameters], Result]:
-    """Turn a method that returns a `Call` or `Program` into a blocking method that runs it and returns the result."""
+    """Turn a method that returns a `Call` or `Program` into a blocking method that runs it and returns the result.
+
+    Its object is a part of a client, such as `Client.kv`, whose attribute `_caller` is the `Caller` that does the work.
+    """
 
     @functools.wraps(build)
     def blocking(self: Any, /, *arguments: Any, **options: Any) -> Any:
@@ -66,7 +69,7 @@ def described[**Parameters, Result](method: Callable[Parameters, Result]) -> Cal
 def steps[**Parameters, Result](method: Callable[Parameters, Result]) -> Callable[Parameters, Program[Result]]:
     """Wrap a bound `operation` for use inside another `Program`: ``yield from steps(kv.get)("a")``."""
 
-    def program(*arguments: Any, **options: Any) -> Program[Any]:  # Quoted, since evaluating it each time is slow.
+    def program(*arguments: Any, **options: Any) -> Program[Any]:
         work = described(method)(*arguments, **options)
         if isinstance(work, Call):
             return (yield work)
