@@ -10,7 +10,7 @@ import zraft.testing
 from zraft.errors import ConfigError
 from zraft.machines.replicated.adapter import Adapter
 
-HEAD = "import builtins, dataclasses, datetime, typing, zraft\nfrom datetime import date\n"
+HEAD = "import builtins, dataclasses, datetime, typing, uuid, attrs, msgspec, zraft\nfrom datetime import date\n"
 LIST = """
 class Own(zraft.Replicated):
     items: {field} = []
@@ -18,6 +18,14 @@ class Own(zraft.Replicated):
     @zraft.query
     def list(self) -> {result}:
         return self.items
+"""
+ENTRIES = """
+class Own(zraft.Replicated):
+    entries: list[Entry] = []
+
+    @zraft.query
+    def count(self) -> int:
+        return len(self.entries)
 """
 RECORDS = "import dataclasses\n@dataclasses.dataclass\nclass Order:\n    price: int\n"
 SHOP = """
@@ -48,6 +56,7 @@ def load(tmp_path, monkeypatch):
     """Import the class Own from a source, as a new process would."""
     monkeypatch.syspath_prepend(tmp_path)
     (tmp_path / "zr_records.py").write_text(RECORDS)
+    (tmp_path / "zr_more.py").write_text("from zr_records import Order\nclass Rush(Order): ...\n")
 
     def load(source):
         sys.modules.pop("zr_deferred", None)
@@ -56,7 +65,7 @@ def load(tmp_path, monkeypatch):
         return importlib.import_module("zr_deferred").Own
 
     yield load
-    for name in ("zr_deferred", "zr_records"):
+    for name in ("zr_deferred", "zr_records", "zr_more"):
         sys.modules.pop(name, None)
 
 
@@ -66,18 +75,54 @@ def load(tmp_path, monkeypatch):
 def test_method_that_hides_a_type_is_named_once_with_the_fix(load, field, result):
     with pytest.raises(ConfigError) as raised:
         zraft.testing.machine(load(LIST.format(field=field, result=result)))
-    assert str(raised.value) == "Own.list hides the type list in the annotations of its class; write builtins.list"
+    assert str(raised.value).endswith(
+        "Own.list hides the other list in the annotations of its class; write builtins.list there"
+    )
 
 
 def test_hidden_type_of_a_base_class_is_named(load):
     source = "class Base(zraft.Replicated):\n    day: date | None = None\n    @property\n    def date(self): ...\n"
-    with pytest.raises(ConfigError, match="Base.date hides the type date .* write the type with its module"):
+    with pytest.raises(ConfigError, match="Base.date hides the other date .* import that under another name"):
         zraft.testing.machine(load(source + "class Own(Base): ..."))
 
 
 @pytest.mark.parametrize("result", ["builtins.list[str]", "'list[str]'"])
 def test_method_may_have_the_name_of_a_type(load, result):
     assert zraft.testing.machine(load(LIST.format(field="builtins.list[str]", result=result))).list() == []
+
+
+@pytest.mark.parametrize(
+    ("record", "name"),
+    [
+        ("class Entry(msgspec.Struct):\n    date: date", "date"),
+        ("class Entry(msgspec.Struct):\n    uuid: uuid.UUID", "uuid"),
+        ("@dataclasses.dataclass\nclass Entry:\n    start: typing.Optional[date]\n    date: str | None = None", "date"),
+    ],
+)
+def test_field_of_a_record_that_hides_a_type_is_named(load, record, name):
+    with pytest.raises(ConfigError, match=f"Own.entries: .*Entry.{name} hides the other {name}"):
+        zraft.testing.machine(load(record + ENTRIES))
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        "@dataclasses.dataclass\nclass Entry:\n    date: date",
+        "@dataclasses.dataclass(slots=True)\nclass Entry:\n    date: date",
+        "@attrs.define\nclass Entry:\n    date: date",
+        "class Entry(msgspec.Struct):\n    date: datetime.date",
+        "class Entry(msgspec.Struct):\n    date = date | None\n    day: date",
+        "class Entry(msgspec.Struct):\n    MOST = 9\n    size: typing.Annotated[int, msgspec.Meta(le=MOST)]",
+    ],
+)
+def test_name_within_a_record_that_hides_no_type_is_accepted(load, record):
+    assert zraft.testing.machine(load(record + ENTRIES)).count() == 0
+
+
+def test_subclass_of_a_lazy_import_is_known(load):
+    source = "from zr_records import Order as Entry\nlazy from zr_more import Rush\n"
+    schema = Adapter(load(source + ENTRIES)).schema
+    assert [name for name in (*schema.names, *schema.extras) if "Rush" in name]
 
 
 def test_record_of_a_lazy_import_keeps_its_class_at_a_restart(load):

@@ -1,11 +1,9 @@
 """Validates a replicated class when it is loaded, and reports each mistake with its fix."""
 
-import annotationlib
-import builtins
 import dataclasses
 import functools
 import inspect
-import re
+import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -18,6 +16,7 @@ from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.convert import Converter, Misfit
 from zraft.machines.replicated.codec.shapes import shape_of
 from zraft.machines.replicated.codec.table import Refused
+from zraft.machines.replicated.deferred import carry_out_imports, hidden_types
 from zraft.machines.replicated.reading import (
     MARK,
     Mark,
@@ -40,29 +39,15 @@ _DATA = (int, float, str, bytes, bytearray, list, tuple, dict, set, frozenset, t
 @functools.cache
 def check(kind: Any) -> None:
     """Raise `ConfigError`, with one line for each mistake, if a subclass of `Replicated` cannot be replicated."""
-    if hidden := dict.fromkeys(_hidden_types(kind)):  # The other checks read the annotations.
+    if module := sys.modules.get(kind.__module__):
+        carry_out_imports(module)
+    if hidden := dict.fromkeys(hidden_types(kind)):  # The other checks would read the annotations wrongly.
         raise ConfigError(*hidden)
     mistakes = [*_mistakes_in_attributes(kind), *_mistakes_in_fields(kind)]
     for name, function in marked_in(kind).items():
         mistakes += _mistakes_in_method(function, f"{kind.__name__}.{name}", kind.version)
     if mistakes:
         raise ConfigError(*mistakes)
-
-
-def _hidden_types(kind: Any) -> Iterator[str]:
-    """Find a method, such as ``list``, that Python takes for the type of that name in the annotations of its class."""
-    for base in kind.__mro__:
-        methods = {name: each for name, each in vars(base).items() if inspect.isroutine(each) or type(each) is property}
-        for annotated in (base, *(each for each in methods.values() if hasattr(each, MARK))):
-            try:
-                annotationlib.get_annotations(annotated)
-            except NameError:
-                continue  # The other checks report it.
-            except TypeError:
-                written = annotationlib.get_annotations(annotated, format=annotationlib.Format.STRING)
-                for name in sorted(methods.keys() & re.findall(r"(?<![\w.])\w+", " ".join(written.values()))):
-                    fix = f"builtins.{name}" if hasattr(builtins, name) else "the type with its module"
-                    yield f"{base.__name__}.{name} hides the type {name} in the annotations of its class; write {fix}"
 
 
 def _mistakes_in_attributes(kind: Any) -> Iterator[str]:
@@ -133,7 +118,7 @@ def _has_always_loaded(default: Any, annotation: Any) -> bool:
 def _mistakes_in_method(function: Any, where: str, version: Any) -> Iterator[str]:
     try:
         is_plain = inspect.isfunction(function) and bool(inspect.signature(function).parameters)
-    except (NameError, TypeError) as error:  # Python evaluates the annotations only now.
+    except NameError as error:  # Python 3.14 evaluates the annotations only now.
         yield _UNREADABLE.format(where, error)
         return
     if not is_plain:

@@ -15,7 +15,6 @@ from zraft.machines.replicated.annotations import Records
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.codec.records import layout_of
 from zraft.machines.replicated.codec.shapes import Record, is_any, kept_record
-from zraft.machines.replicated.reading import global_of
 from zraft.machines.replicated.type_info import parts_of, type_info
 
 _LIBRARIES = ("zraft", "msgspec", "pydantic")
@@ -29,9 +28,7 @@ def kept_records(kind: type[Replicated], records: Records) -> dict[str, Record]:
     fields = (field for each in records.values() for field in each)
     if not any(is_any(part) for field in fields for _, part in parts_of(field.type)):
         return {}
-    module = sys.modules.get(kind.__module__)
-    names = {name: global_of(module, name) for name in list(vars(module))} if module else {}
-    own = dict(_classes_in(names))
+    own = dict(_classes_in(sys.modules.get(kind.__module__), ""))
     described = {name: _records_in(each) for name, each in sorted(own.items())}
     found = {name: infos[0] for name, infos in described.items() if infos}
     for infos in described.values():
@@ -42,13 +39,13 @@ def kept_records(kind: type[Replicated], records: Records) -> dict[str, Record]:
     return {name: kept_record(info, name) for name, info in found.items()}
 
 
-def _classes_in(names: dict[str, Any], owner: type | None = None, prefix: str = "") -> Iterator[tuple[str, type]]:
-    """Yield the classes among the names of a module, or of the class `owner`, and those defined within them."""
-    for name, each in names.items():
+def _classes_in(owner: Any, prefix: str) -> Iterator[tuple[str, type]]:
+    """Yield the classes in a module or class by name, and those defined within them."""
+    for name, each in list(getattr(owner, "__dict__", {}).items()):
         # `isinstance` would wake a lazy proxy.
-        if issubclass(type(each), type) and (owner is None or each.__qualname__ == f"{owner.__qualname__}.{name}"):
+        if issubclass(type(each), type) and (not prefix or each.__qualname__ == f"{owner.__qualname__}.{name}"):
             yield prefix + name, each
-            yield from _classes_in(dict(vars(each)), each, f"{prefix}{name}.")
+            yield from _classes_in(each, f"{prefix}{name}.")
 
 
 def _records_in(kind: type) -> list[Any]:

@@ -3,7 +3,6 @@
 import inspect
 import typing
 from collections.abc import Callable
-from types import LazyImportType, ModuleType
 from typing import Any, NamedTuple
 
 import msgspec
@@ -23,17 +22,6 @@ def attributes_of(kind: type) -> dict[str, Any]:
     """Return the attributes of a class and of its bases, without calling descriptors."""
     own = [each for each in reversed(kind.__mro__) if each not in msgspec.Struct.__mro__]
     return {name: value for each in own for name, value in vars(each).items()}
-
-
-def global_of(module: ModuleType, name: str) -> Any:
-    """Return what a module has under a name, or None. A lazy import is carried out, so that all nodes see the same."""
-    found = vars(module).get(name)
-    if type(found) is not LazyImportType:
-        return found
-    try:
-        return getattr(module, name)
-    except Exception:  # noqa: BLE001 - the class may never use this name; if it does, that call fails
-        return None
 
 
 def marked_in(kind: type) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """Static analysis of a user's modules, for `unsteady`: what a name stands for, and which expression gave its value.
 
-It reads the source and the objects that exist already, and runs none of the user's code but its lazy imports.
+It reads the source and the objects that exist already, and runs none of the user's code.
 """
 
 import ast
@@ -12,7 +12,6 @@ from importlib.util import resolve_name
 from types import CellType, ModuleType
 from typing import Any, NamedTuple
 
-from zraft.machines.replicated.reading import global_of
 from zraft.machines.user.tracebacks import is_standard_file
 
 _DEFINITIONS = (ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
@@ -39,7 +38,7 @@ class Scope(NamedTuple):
             return None
         binding, scope = self.binding(node.id, node.lineno)
         if node.id in self.known or len(scope.nodes) == 1:  # A scope with only one node is the module.
-            return self.known.get(node.id, global_of(self.module, node.id))
+            return self.known.get(node.id, vars(self.module).get(node.id))
         module, name = self._imported(binding, node.id)
         return getattr(module, name, None) if name else module
 

@@ -13,6 +13,7 @@ from msgspec import inspect as types
 
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.scalars import SCALARS, is_textual
+from zraft.machines.replicated.deferred import hidden_types
 from zraft.machines.replicated.real_time import Real
 from zraft.orderedset import OrderedSet
 
@@ -184,6 +185,8 @@ class _Translator(types._Translator):
         """Describe a pydantic model from its fields, and any other type as msgspec does."""
         if isinstance(kind, type) and kind.__module__ != "builtins" and kind is not Union:
             self._aliases = ()
+            if kind not in self.cache and (hidden := next(hidden_types(kind), None)):
+                return Unusable(kind, hidden)
         cached_before = len(self.cache)
         try:
             if models.is_model(kind):
@@ -248,5 +251,5 @@ def annotations_of(kind: type) -> dict[str, Any]:
     """Return a class's own annotations; as text if they cannot be evaluated."""
     try:
         return annotationlib.get_annotations(kind)
-    except NameError, TypeError:
+    except NameError:
         return annotationlib.get_annotations(kind, format=annotationlib.Format.STRING)

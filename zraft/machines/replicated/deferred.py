@@ -1,0 +1,51 @@
+"""What Python evaluates only when it is used: annotations, and lazy imports."""
+
+import builtins
+import dis
+import inspect
+from collections.abc import Iterator
+from contextlib import suppress
+from types import LazyImportType, ModuleType
+from typing import Any
+
+from zraft.machines.replicated.reading import MARK
+
+
+def carry_out_imports(module: ModuleType) -> None:
+    """Carry out the lazy imports of a module, so that all nodes know the same classes, whatever has run so far."""
+    for name, each in list(vars(module).items()):
+        if type(each) is LazyImportType:
+            with suppress(ImportError):  # It may be optional. If the class uses it, that use raises the error.
+                getattr(module, name)
+
+
+def hidden_types(kind: type) -> Iterator[str]:
+    """Yield a mistake for each field or method that hides a type in the annotations of its class, with the fix.
+
+    Python looks up the names of an annotation in the finished class first. So ``date: date`` names the field's slot or
+    default, and ``list[str]`` a method named ``list``.
+    """
+    for base in kind.__mro__:
+        methods = [each for each in vars(base).values() if inspect.isfunction(each) and hasattr(each, MARK)]
+        for annotated in (base, *methods):
+            for name in _hidden_in(getattr(annotated, "__annotate__", None)):
+                fix = f"write builtins.{name} there" if hasattr(builtins, name) else "import that under another name"
+                yield f"{base.__name__}.{name} hides the other {name} in the annotations of its class; {fix}"
+
+
+def _hidden_in(annotate: Any) -> Iterator[str]:
+    """Yield the names that stand for a class or module around a class, but for something else within it."""
+    if not inspect.isfunction(annotate):
+        return
+    cells = dict(zip(annotate.__code__.co_freevars, annotate.__closure__ or (), strict=True))
+    within = cells["__classdict__"].cell_contents if "__classdict__" in cells else {}
+    for step in dis.get_instructions(annotate):
+        if step.opname == "LOAD_FROM_DICT_OR_GLOBALS" and (name := step.argval) in within:
+            around = annotate.__globals__.get(name, getattr(builtins, name, None))
+            if _names_types(around) and not _names_types(within[name]):
+                yield name
+
+
+def _names_types(value: Any) -> bool:
+    """Return whether an object is a class, a module, or a generic class or alias, such as ``list[int]``."""
+    return issubclass(type(value), (type, ModuleType)) or type(value).__module__ in ("typing", "types")
