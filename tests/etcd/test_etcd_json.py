@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import socket
 from contextlib import closing
 from typing import Any
@@ -41,14 +42,15 @@ def test_older_spellings_are_taken(three: Served) -> None:
         ('{"key": "YQ==", "value": "M', "Unterminated"),
         ("key=a", "Expecting value"),
         ("[1]", "is a JSON object"),
-        ("[" * 100_000, "recursion"),
+        ("[" * 100_000, "JSON array|Expecting value"),
         (b"\xff", "decode"),
     ],
     ids=range(10),
 )
 def test_wrong_body_is_refused_and_changes_nothing(three: Served, body: str | bytes, reason: str) -> None:
     code, answer = ask(three, "/v3/kv/put", body)
-    assert (code, answer["code"]) == (400, 3) and reason in answer["message"] and answer["error"] == answer["message"]
+    assert (code, answer["code"]) == (400, 3) and re.search(reason, answer["message"])
+    assert answer["error"] == answer["message"]
     assert Json(three.addresses["n1"]).get("a") is None
 
 

@@ -23,7 +23,7 @@ def signed(place: Path, name: str, *, by: str = "ca", days: int = 2, is_authorit
 
 def authority(place: Path, *names: str) -> Path:
     """Make an authority in `place`, and a certificate for each name; return `place`."""
-    ca = ("-keyout", place / "ca.key", "-out", place / "ca.crt")
+    ca = ("-addext", "keyUsage=critical,keyCertSign", "-keyout", place / "ca.key", "-out", place / "ca.crt")
     openssl("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", 2, "-subj", "/CN=zraft test authority", *ca)
     for name in names:
         signed(place, name)

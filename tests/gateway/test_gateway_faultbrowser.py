@@ -133,7 +133,8 @@ def test_write_without_a_quorum_is_explained(site: Site, tab: Tab) -> None:
 def test_double_click_is_one_action_and_buttons_stay(site: Site, tab: Tab, width: int, verb: str) -> None:
     tab.look(width, 844, still=True)
     tab.run(COUNT)
-    click(tab, f'#targets [data-node="{site.gateway.clusters.await_leader(5).node}"]')
+    node = site.gateway.clusters.await_leader(5).node
+    click(tab, f'#targets [data-node="{node}"]')
     places = tab.run(PLACES)
     tab.run(f"""window.places = new Set(); new MutationObserver(() => places.add(JSON.stringify({PLACES})))
         .observe(document.body, {{childList: true, subtree: true}})""")
@@ -141,7 +142,8 @@ def test_double_click_is_one_action_and_buttons_stay(site: Site, tab: Tab, width
     tab.until("#offers", "Start")
     click(tab, f"#offer-{verb}", times=2)
     assert tab.run("posted") == [verb]
-    if verb == "stop":
+    if verb == "stop":  # A start is refused while the process still ends.
+        eventually("the node has exited", lambda: not site.gateway.clusters.status()[node]["pid"])
         click(tab, "#offer-stop")
     tab.until("#offers", "Stop")
     tab.until("#level", "OK")

@@ -24,6 +24,7 @@ pytestmark = pytest.mark.processes
 PATIENT = {"ttl_s": 200, "grace_s": 60}
 POOL = """
 import multiprocessing, sys, threading, zraft
+multiprocessing.set_start_method("fork")  # Otherwise the pool cannot find `loop`.
 started, stop = threading.Event(), multiprocessing.get_context("fork").Event()
 def loop():
     stop.wait()
