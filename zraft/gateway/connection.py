@@ -83,14 +83,14 @@ class Connection(HttpToolsProtocol):
             self._first = b""
         self._unset_keepalive_if_required()
         self._pending_bytes += len(data)
-        self._parse(data)
+        self._parse(bytes(data))
         is_between_requests = self.cycle is None or self.cycle.response_complete
         if is_between_requests and self._timer is None:  # Most headers arrive in one piece, and need no timer.
             self._wait_for_headers()
         if self._pending_bytes > HEADERS_BYTES_MAX:
             self._refuse(431, _TOO_LONG)
 
-    def _parse(self, data: bytes | memoryview) -> None:
+    def _parse(self, data: bytes) -> None:
         """Feed the parser, which calls the ``on_*`` methods below.
 
         The parser stops after the headers of a request that offers another protocol, as ``curl --http2`` and Java do
