@@ -5,7 +5,9 @@ listed in the configuration, or is one of several identical replicas that DNS fi
 its data directory. `supervised` is the pid of the supervisor that has started the node, if any.
 """
 
+import importlib
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -23,7 +25,7 @@ from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorage
 from zraft.files import never_recreate
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.system.parent import die_with_parent
-lazy from zraft.node import identical
+lazy from zraft.node import identical, server
 
 
 def run(
@@ -60,12 +62,7 @@ def run(
         node = listed_node(settings, config_file, node)
         settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
     refuse_plain_text(settings)  # Before any directory is made.
-    had_loguru_variable = "LOGURU_AUTOINIT" in os.environ
-    os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
-    from zraft.node import server  # noqa: PLC0415 - only now, after the checks and that variable
-
-    if not had_loguru_variable:
-        del os.environ["LOGURU_AUTOINIT"]  # A job that inherited it would lose its own log.
+    import_loguru()
     replica_directory = None  # Only for a replica that DNS finds.
     if node is None:
         replica_directory = identical.take_directory(settings)
@@ -85,6 +82,19 @@ def run(
             listening = config.listening(settings, node)
             code = server.run(settings, node, listening=listening, status_every_s=status_every, report=report)
     return code
+
+
+def import_loguru() -> None:
+    """Import loguru without its default sink, and without asyncio, which would take a tenth of a node's start."""
+    had_variable = "LOGURU_AUTOINIT" in os.environ
+    os.environ.setdefault("LOGURU_AUTOINIT", "False")
+    sys.set_lazy_imports_filter(lambda _, module, names: any("asyncio" in each for each in (module, *(names or ()))))
+    sys.set_lazy_imports("all")  # Now each import that passes the filter is lazy.
+    importlib.import_module("loguru")
+    sys.set_lazy_imports("normal")
+    sys.set_lazy_imports_filter(None)
+    if not had_variable:
+        del os.environ["LOGURU_AUTOINIT"]  # A job that inherited it would lose its own log.
 
 
 @contextmanager

@@ -23,7 +23,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zraft import config
-from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which, other_cluster
 from zraft.cli.common.streams import print_note
 from zraft.client.transport.own_nodes import use_own_nodes
@@ -38,6 +37,7 @@ from zraft.named_files import STANDARD
 from zraft.system.socket_paths import describe_unseen
 from zraft.wire.requests import Hello
 lazy from zraft.admin.observe.health import node_here
+lazy from zraft.admin.observe.roles import resolve_role
 
 _PROBE_S = 0.4
 
