@@ -206,18 +206,24 @@ class Replica:
         """Handle a message of this node's generation. For `is_followed`, see `LastHolder.follows`."""
         if not self._parts.foundings.admits(source, message, self._turn.now):
             return
-        if isinstance(message, (Inquiry, Report)):
+        if isinstance(message, (Heartbeat, HeartbeatResponse)):
+            if self.moves.admits(source, address, message, self._turn.now):
+                self._receive_heartbeat(source, message, is_followed=is_followed)
+        elif isinstance(message, (Inquiry, Report)):
             self._parts.verifier.receive(source, message, self._turn.now)
             self._quiet.need_parts(self._parts.verifier.due_at)
-            return
-        if isinstance(message, (AddressClaim, AddressAnswer)):
+        elif isinstance(message, (AddressClaim, AddressAnswer)):
             self.moves.receive(source, message, self._turn.now)
-            return
-        if not self.moves.admits(source, address, message, self._turn.now):
-            return
-        if isinstance(message, (PreVote, RequestVote)) and message.notice:
-            self.lease_holder.notices.handle_attached(source, message.notice)
-        if is_followed and isinstance(message, (Heartbeat, HeartbeatResponse)):
+        elif self.moves.admits(source, address, message, self._turn.now):
+            if isinstance(message, (PreVote, RequestVote)) and message.notice:
+                self.lease_holder.notices.handle_attached(source, message.notice)
+            if isinstance(message, AppendEntries) and self._parts.compaction.is_overrun and _has_commands(message):
+                return  # Drop the message: the leader sends it again.
+            self.raft.step(source, message, self._turn.now)
+
+    def _receive_heartbeat(self, source: NodeId, message: Heartbeat | HeartbeatResponse, *, is_followed: bool) -> None:
+        """Handle a heartbeat or its answer, with what they report beside Raft's own fields."""
+        if is_followed:
             self._heard_condition(source, message)
         if isinstance(message, Heartbeat):
             self._note_heartbeat("received", source, message.round)
@@ -229,10 +235,8 @@ class Replica:
             if message.required:  # The enabled schemas of the user's machines, sent if this node lacks some.
                 self._machines.own.require(message.required)
             self.placement.heard(message.report, message.term)
-        elif isinstance(message, HeartbeatResponse) and message.report:
+        elif message.report:
             self.placement.heard(message.report, message.term)
-        if isinstance(message, AppendEntries) and self._parts.compaction.is_overrun and _has_commands(message):
-            return  # Drop the message: the leader sends it again.
         self.raft.step(source, message, self._turn.now)
 
     def _heard_condition(self, source: NodeId, message: Heartbeat | HeartbeatResponse) -> None:

@@ -95,12 +95,14 @@ class PeerLinks:
             self._lanes[node].look()
 
     def refusals(self) -> dict[NodeId, Refusal]:
-        """Return for each peer whether and how its address refuses this node."""
-        failing = {node: lane.refusal for node, lane in self._lanes.items()}
-        return {
-            node: Refusal(names.present(endpoint), failing.get(node, ""), addressing.sent_back_by(socket))
-            for node, (endpoint, socket) in self._links.items()
-        }
+        """Return the peers whose address refuses this node, and how it does."""
+        found = {}
+        for node, (endpoint, socket) in self._links.items():
+            handshake = self._lanes[node].refusal if node in self._lanes else ""
+            cluster_id = addressing.sent_back_by(socket)
+            if handshake or cluster_id is not None:
+                found[node] = Refusal(names.present(endpoint), handshake, cluster_id)
+        return found
 
     def unconnected(self) -> list[NodeId]:
         """Return the members to which there has been no TCP connection for `UNCONNECTED_S`."""

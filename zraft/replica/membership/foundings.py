@@ -28,7 +28,9 @@ from msgspec.structs import replace
 from zraft.raft.core import Raft
 from zraft.raft.messages import (
     AppendEntries,
+    AppendEntriesResponse,
     Heartbeat,
+    HeartbeatResponse,
     InstallSnapshot,
     PreVote,
     PreVoteResponse,
@@ -48,6 +50,7 @@ FOUNDED = "the cluster exists already"
 LOST_DATA = "it is registered with another data directory"
 """The two codes in `PreVoteResponse.reason` for an empty node. Peers compare these bytes, so never reword them."""
 _FROM_LEADER = (AppendEntries, InstallSnapshot, TimeoutNow)
+_FROM_FOLLOWER = (HeartbeatResponse, AppendEntriesResponse)
 _BEFORE_FIRST_COMMIT = (EntryKind.MEMBERSHIP, EntryKind.NOOP, EntryKind.SESSION, EntryKind.TICK)
 """The entries that a leader may append while it has committed nothing."""
 
@@ -92,6 +95,8 @@ class Foundings:
 
     def admits(self, source: NodeId, message: object, now: float) -> bool:
         """Return whether this node may take this message."""
+        if type(message) in _FROM_FOLLOWER:
+            return True
         raft = self._raft
         if isinstance(message, _FROM_LEADER):
             # These go only to registered nodes, but an old data directory may have been put back at this start.
@@ -108,10 +113,10 @@ class Foundings:
             return source == raft.leader and source != self.other_leader(now)
         if isinstance(message, (PreVote, RequestVote)):
             return self._admits_candidate(source, message, now)
-        if isinstance(message, PreVoteResponse) and message.reason in (FOUNDED, LOST_DATA):
-            self._learn_of_cluster(now, has_lost_data=message.reason == LOST_DATA)
-            return False
-        return True
+        reason = message.reason if isinstance(message, PreVoteResponse) else ""
+        if tells_of_cluster := reason in (FOUNDED, LOST_DATA):
+            self._learn_of_cluster(now, has_lost_data=reason == LOST_DATA)
+        return not tells_of_cluster
 
     def _admits_leader(self, source: NodeId, message: Heartbeat, now: float) -> bool:
         """Return whether to follow a leader."""
