@@ -195,7 +195,7 @@ def test_lease_is_lost_when_another_cluster_answers(cluster: FakeStore, connect,
         waiting = thread.submit(client.lock("job", 600).acquire)
         cluster.wait_for(lambda: len(cluster.store.space.entries) == 2)
         monkeypatch.setattr(keepalive.commands, "decode_times", refuse)
-        lease.renew_ms = 0.1
+        client.lease(1)  # Its keep-alive is due first.
         assert lease.lost.wait(PATIENCE_S) and held.lost.wait(PATIENCE_S)
         assert isinstance(waiting.exception(PATIENCE_S), ClusterReplaced)
 

@@ -262,8 +262,9 @@ class LeaseKeeper:
                 del retry  # While the thread sleeps, it must not keep the callback's objects alive.
             with self._lock:
                 at = self._wakes_ms = self._renew(boot_ms())
-            with suppress(TimeoutError):
-                woken.result(None if at == inf else min(at - boot_ms(), SLEEP_MAX_MS) / 1_000)
+            while not woken.done() and (left_ms := at - boot_ms()) > 0:
+                with suppress(TimeoutError):
+                    woken.result(None if at == inf else min(left_ms, SLEEP_MAX_MS) / 1_000)
             woken = self._woken = Wakeup()
 
     def _renew(self, now: float) -> float:
