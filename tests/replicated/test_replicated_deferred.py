@@ -27,6 +27,7 @@ class Own(zraft.Replicated):
     def count(self) -> int:
         return len(self.entries)
 """
+MODEL = "import pydantic\nclass Entry(pydantic.BaseModel):\n"
 RECORDS = "import dataclasses\n@dataclasses.dataclass\nclass Order:\n    price: int\n"
 SHOP = """
 lazy from zr_records import Order
@@ -97,6 +98,8 @@ def test_method_may_have_the_name_of_a_type(load, result):
         ("class Entry(msgspec.Struct):\n    date: date", "date"),
         ("class Entry(msgspec.Struct):\n    uuid: uuid.UUID", "uuid"),
         ("@dataclasses.dataclass\nclass Entry:\n    start: typing.Optional[date]\n    date: str | None = None", "date"),
+        (MODEL + "    start: typing.Optional[date] = None\n    date: str | None = None", "date"),
+        (MODEL + "    start: date\n    date: str = 'today'", "date"),
     ],
 )
 def test_field_of_a_record_that_hides_a_type_is_named(load, record, name):
@@ -111,6 +114,8 @@ def test_field_of_a_record_that_hides_a_type_is_named(load, record, name):
         "@dataclasses.dataclass(slots=True)\nclass Entry:\n    date: date",
         "@attrs.define\nclass Entry:\n    date: date",
         "class Entry(msgspec.Struct):\n    date: datetime.date",
+        MODEL + "    date: date\n    end: date | None = None",
+        MODEL + "    date: str = ''\nclass Entry(Entry):\n    end: date | None = None",
         "class Entry(msgspec.Struct):\n    date = date | None\n    day: date",
         "class Entry(msgspec.Struct):\n    MOST = 9\n    size: typing.Annotated[int, msgspec.Meta(le=MOST)]",
     ],

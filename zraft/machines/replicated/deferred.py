@@ -1,5 +1,6 @@
 """What Python evaluates only when it is used: annotations, and lazy imports."""
 
+import annotationlib
 import builtins
 import dis
 import inspect
@@ -8,6 +9,7 @@ from contextlib import suppress
 from types import LazyImportType, ModuleType
 from typing import Any
 
+from zraft.machines.replicated import models
 from zraft.machines.replicated.reading import MARK
 
 
@@ -28,17 +30,27 @@ def hidden_types(kind: type) -> Iterator[str]:
     for base in kind.__mro__:
         methods = [each for each in vars(base).values() if inspect.isfunction(each) and hasattr(each, MARK)]
         for annotated in (base, *methods):
-            for name in _hidden_in(getattr(annotated, "__annotate__", None)):
+            for name in _hidden_in(getattr(annotated, "__annotate__", None), _removed_defaults(base)):
                 fix = f"write builtins.{name} there" if hasattr(builtins, name) else "import that under another name"
                 yield f"{base.__name__}.{name} hides the other {name} in the annotations of its class; {fix}"
 
 
-def _hidden_in(annotate: Any) -> Iterator[str]:
+def _removed_defaults(kind: type) -> dict[str, Any]:
+    """Return the defaults that pydantic has taken out of a model's class, after it has evaluated the annotations."""
+    if not models.is_model(kind):
+        return {}
+    own = annotationlib.get_annotations(kind, format=annotationlib.Format.FORWARDREF)
+    return {
+        name: each.default for name, each in models.declared(kind).items() if name in own and not each.is_required()
+    }
+
+
+def _hidden_in(annotate: Any, removed: dict[str, Any]) -> Iterator[str]:
     """Yield the names that stand for a class or module around a class, but for something else within it."""
     if not inspect.isfunction(annotate):
         return
     cells = dict(zip(annotate.__code__.co_freevars, annotate.__closure__ or (), strict=True))
-    within = cells["__classdict__"].cell_contents if "__classdict__" in cells else {}
+    within = removed | cells["__classdict__"].cell_contents if "__classdict__" in cells else {}
     for step in dis.get_instructions(annotate):
         if step.opname == "LOAD_FROM_DICT_OR_GLOBALS" and (name := step.argval) in within:
             around = annotate.__globals__.get(name, getattr(builtins, name, None))
