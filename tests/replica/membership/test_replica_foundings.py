@@ -3,9 +3,9 @@
 import pytest
 
 from tests.replica.membership.emptied_nodes import LONG_MS, WAIT_MS, Nodes, founded_again, used
-from zraft.raft.messages import AppendEntries, Heartbeat, PreVote, RequestVote
+from zraft.raft.messages import AppendEntries, Heartbeat, PreVote, PreVoteResponse, RequestVote
 from zraft.raft.types import Cause, Entry, EntryId, EntryKind
-from zraft.replica.membership.foundings import Foundings
+from zraft.replica.membership.foundings import FOUNDED, Foundings
 from zraft.wire.requests import MembershipChange, Outcome
 
 
@@ -16,6 +16,16 @@ def test_new_cluster_waits_only_for_a_voter_that_is_missing():
     partial.run(WAIT_MS)
     assert not partial.leaders
     partial.until(lambda: partial.leaders, "a leader", WAIT_MS)
+
+
+@pytest.mark.parametrize(("reason", "term"), [(FOUNDED, 0), ("its log is behind", 7)])
+def test_empty_node_takes_no_term_from_news_of_a_cluster(reason, term):
+    nodes = Nodes()
+    nodes.boot("n1")
+    nodes.run(LONG_MS)
+    nodes["n1"].hear("n2", PreVoteResponse(7, False, reason, "disk"))
+    nodes.run(10)
+    assert nodes["n1"].term == term
 
 
 def test_wait_counts_from_the_arrival_of_a_majority():
