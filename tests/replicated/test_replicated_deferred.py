@@ -114,6 +114,7 @@ def test_field_of_a_record_that_hides_a_type_is_named(load, record, name):
         "@dataclasses.dataclass(slots=True)\nclass Entry:\n    date: date",
         "@attrs.define\nclass Entry:\n    date: date",
         "class Entry(msgspec.Struct):\n    date: datetime.date",
+        MODEL + "    date: typing.Annotated[date, pydantic.Field(default=date.min)]",
         MODEL + "    date: date\n    end: date | None = None",
         MODEL + "    date: str = ''\nclass Entry(Entry):\n    end: date | None = None",
         "class Entry(msgspec.Struct):\n    date = date | None\n    day: date",

@@ -39,10 +39,20 @@ def _removed_defaults(kind: type) -> dict[str, Any]:
     """Return the defaults that pydantic has taken out of a model's class, after it has evaluated the annotations."""
     if not models.is_model(kind):
         return {}
-    own = annotationlib.get_annotations(kind, format=annotationlib.Format.FORWARDREF)
+    fields = models.declared(kind)
     return {
-        name: each.default for name, each in models.declared(kind).items() if name in own and not each.is_required()
+        name: fields[name].default
+        for name, annotation in annotationlib.get_annotations(kind, format=annotationlib.Format.FORWARDREF).items()
+        if name in fields
+        and _has_default(fields[name])
+        # A default within `Annotated` has never been in the class.
+        and not any(map(_has_default, getattr(annotation, "__metadata__", ())))
     }
+
+
+def _has_default(value: Any) -> bool:
+    """Return whether an object is a `FieldInfo` of pydantic with a default."""
+    return hasattr(value, "is_required") and not value.is_required()
 
 
 def _hidden_in(annotate: Any, removed: dict[str, Any]) -> Iterator[str]:
