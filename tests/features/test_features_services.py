@@ -89,13 +89,14 @@ def test_old_variable_names_work_in_env_file(app: Cluster) -> None:
         ("HEARTBEAT_REPEAT_MILLIS", "60", "heartbeat.interval_ms"),
         ("ELECTION_TIMEOUT_LOWER_MILLIS", "600", "election.timeout_lower_ms"),
         ("REFRESH_RATE_MILLIS", "70", "monitor.refresh_ms"),
-        ("SCRIPT_LEADER_PATH", "/bin/true", "hooks.leader"),
-        ("SCRIPT_FOLLOWER_PATH", "/bin/true", "hooks.follower"),
         ("LOGGING", "ERROR", "log.level"),
     ):
         section, option = key.split(".")
         loaded = config.load(file, env={f"ZRAFT_{name}": value})
         assert str(getattr(getattr(loaded, section), option)) == value
+    paths = {"ZRAFT_SCRIPT_LEADER_PATH": "/bin/true", "ZRAFT_SCRIPT_FOLLOWER_PATH": "/bin/false"}
+    hooks = config.load(file, env=paths).hooks
+    assert (hooks.leader.run, hooks.follower.run) == (("/bin/true",), ("/bin/false",))
     assert {"ZRAFT_" + option.replace(".", "_").upper() for option in OPTIONS} <= set(config.VARIABLES)
 
 

@@ -130,7 +130,7 @@ def test_cuts_under_load_and_a_restart_of_all(bridge: Bridge, place: Sandbox):
     *nodes, outside = a, b, c, _ = [bridge.machine(name) for name in ("a", "b", "c", "outside")]
     with Ledger(place) as ledger:
         ledger.mode("ignores SIGTERM and leaves its group")
-        scripts = ("--leader-script", ledger.leader, "--follower-script", ledger.follower)
+        scripts = ("--leader-script", ledger.leader, "--follower-script", ledger.follower, "--follower-timeout", "2")
         token = init(a, *scripts)
         for machine in (b, c):
             machine.zraft("join", token, *listen(machine), *scripts)
