@@ -1,7 +1,7 @@
 """The version of zraft, and the rule for upgrades: a node serves beside nodes of the previous release, no older."""
 
-VERSION = "0.22.0"
-PREVIOUS = "0.21"
+VERSION = "0.23.0"
+PREVIOUS = "0.22"
 """The oldest release whose nodes may run beside this one's. The data of every release still opens."""
 FULL_STOP = "stop all nodes, upgrade them, and start them again; see zraft help upgrading"
 """How to upgrade from an older release."""

@@ -8,6 +8,7 @@ import pytest
 from zraft.admin.observe.verdict import Level, ProcessState, judge
 from zraft.client.transport.status import elected
 from zraft.raft.types import Endpoints
+from zraft.releases import PREVIOUS
 from zraft.wire.comparison import Difference
 from zraft.wire.fitness import Condition
 from zraft.wire.generations import Generation, Side
@@ -41,7 +42,7 @@ def test_whole_cluster_is_ok() -> None:
 def test_leader_of_an_old_release_is_named() -> None:
     level, _, advice = verdict(n2=status("n2", version="0.20.0"))
     assert level == Level.DEGRADED and advice.startswith("n2 runs a version of zraft that is too old, but leads.")
-    assert verdict(n2=status("n2", version="0.21.0")) == verdict()
+    assert verdict(n2=status("n2", version=f"{PREVIOUS}.0")) == verdict()
 
 
 @pytest.mark.parametrize("role", ["follower", "pre_candidate"])

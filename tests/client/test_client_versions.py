@@ -8,6 +8,7 @@ from tests.cluster.statuses import status
 from zraft import __version__
 from zraft.client.transport.status import ask_nodes, refuse_old_leader
 from zraft.errors import InvalidRequest
+from zraft.releases import PREVIOUS
 from zraft.wire.requests import Hello, OpenSession
 
 
@@ -21,7 +22,7 @@ def test_client_tells_its_version(cluster: FakeCluster, connect):
 
 def test_only_an_old_leader_is_refused():
     old_follower = replace(status("a", "follower", 2, "b"), version="0.20.0")
-    leader = replace(status("b", "leader", 2, "b"), version="0.21.0")
+    leader = replace(status("b", "leader", 2, "b"), version=f"{PREVIOUS}.0")
     refuse_old_leader([None, old_follower, leader])
     with pytest.raises(InvalidRequest, match="the leader b runs zraft 0.20.0, too old .*; stop all nodes"):
         refuse_old_leader([None, old_follower, replace(leader, version="0.20.0")])

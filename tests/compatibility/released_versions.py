@@ -14,8 +14,8 @@ from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
 
-LATEST = "a17d1eee"
-"""The previous release, 0.21."""
+LATEST = "e55372c7"
+"""The previous release, 0.22."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 

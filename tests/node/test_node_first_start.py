@@ -13,6 +13,7 @@ from zraft.errors import ConfigError
 from zraft.node import first_start
 from zraft.node.bootstrap import open_storage
 from zraft.raft.types import Entry, EntryKind, Membership
+from zraft.releases import PREVIOUS
 from zraft.storage import version_file
 from zraft.storage.data_directory import RESTORING, beside, create_from_entries, unfinished_path
 from zraft.wire.requests import Outcome, Reply
@@ -55,9 +56,9 @@ def contents(directory):
 @pytest.mark.parametrize(("version", "named"), [("0.20.0", "0.20.0"), (None, "0.1.0")])
 def test_node_beside_an_old_member_refuses_before_it_writes(cluster, tmp_path, version, named):
     config = with_data(cluster, tmp_path)
-    run_versions(cluster, n2="0.21.0", n3=version)
+    run_versions(cluster, n2=f"{PREVIOUS}.0", n3=version)
     before = contents(tmp_path / "n1")
-    with pytest.raises(ConfigError, match=f"n3 runs zraft {named}, .* only from 0.21; stop all nodes") as caught:
+    with pytest.raises(ConfigError, match=f"n3 runs zraft {named}, .* only from {PREVIOUS}; stop all nodes") as caught:
         open_storage(config, "n1")
     assert caught.value.exit_code == 2
     assert contents(tmp_path / "n1") == before
@@ -65,7 +66,7 @@ def test_node_beside_an_old_member_refuses_before_it_writes(cluster, tmp_path, v
 
 def test_only_the_first_start_asks(cluster, tmp_path):
     config = with_data(cluster, tmp_path)
-    run_versions(cluster, n2="0.21.0", n3="0.21.0")
+    run_versions(cluster, n2=f"{PREVIOUS}.0", n3=f"{PREVIOUS}.0")
     open_storage(config, "n1").close()
     assert sorted(cluster.seen) == ["n2", "n3"]
     run_versions(cluster, n2="0.20.0", n3="0.20.0")
@@ -84,7 +85,7 @@ def test_directory_that_another_version_has_used_last_is_checked(cluster, tmp_pa
 
 def test_removed_member_does_not_count(cluster, tmp_path):
     config = with_data(cluster, tmp_path, members=("n1", "n2"))
-    run_versions(cluster, n2="0.21.0", n3="0.20.0")
+    run_versions(cluster, n2=f"{PREVIOUS}.0", n3="0.20.0")
     open_storage(config, "n1").close()
     assert version_file.is_current(tmp_path / "n1")
 
@@ -107,7 +108,7 @@ def test_silent_members_are_awaited_for_one_election_timeout(cluster, tmp_path, 
 
 
 def test_no_node_refuses_once_a_member_is_upgraded():
-    assert first_start.refusal({"n2": "0.20.0", "n3": "0.21.0"})
+    assert first_start.refusal({"n2": "0.20.0", "n3": f"{PREVIOUS}.0"})
     assert first_start.refusal({"n2": "0.20.0", "n3": __version__}) == ""
 
 

@@ -35,7 +35,7 @@ def follower_of(cluster):
 
 @pytest.mark.parametrize(
     ("version", "is_old"),
-    [("0.1.0", True), ("0.9.0", True), ("0.20.7", True), ("0.21.0", False), ("0.100.0", False), ("1.0rc1", False)],
+    [("0.1.0", True), ("0.9.0", True), ("0.21.7", True), ("0.22.0", False), ("0.100.0", False), ("1.0rc1", False)],
 )
 def test_versions_are_compared_by_their_numbers(version, is_old):
     assert is_old_release(version) is is_old
