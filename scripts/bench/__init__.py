@@ -1,4 +1,4 @@
-"""The benchmarks. As a package, this folder comes before the link ``bench.py`` when ``costs.py`` imports from it.
+"""The benchmarks.
 
 The tables of ``zraft help speed`` come from these commands. Each script's docstring has its method::
 

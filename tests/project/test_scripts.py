@@ -20,15 +20,6 @@ def test_each_python_script_can_be_imported(names):
         subprocess.run(command, cwd=folder, env=clean_environment(), check=True)
 
 
-@pytest.mark.medium
-@pytest.mark.parametrize("link", ["bench.py", "failover.py"])
-def test_link_starts_its_benchmark(link):
-    if not (SCRIPTS / link).is_symlink():
-        pytest.skip("this clone has no symbolic links, as with Git for Windows")
-    shown = subprocess.check_output([sys.executable, SCRIPTS / link, "--help"], env=clean_environment(), text=True)
-    assert shown.startswith(f"usage: {link}")
-
-
 def test_readme_names_each_script():
     readme = (SCRIPTS / "README.md").read_text()
     files = [path.relative_to(SCRIPTS) for folder in FOLDERS for path in folder.glob("[a-z]*") if path.is_file()]
