@@ -17,7 +17,7 @@ from contextlib import closing
 import psutil
 
 from tests.cli.command_process import Terminal
-from tests.cluster.cluster_rig import temporary_cluster
+from tests.support.cluster_rig import temporary_cluster
 
 JOB = """import itertools, time
 for number in itertools.count():

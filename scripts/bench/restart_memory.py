@@ -13,7 +13,7 @@ import time
 
 import psutil
 
-from tests.cluster.cluster_rig import temporary_cluster
+from tests.support.cluster_rig import temporary_cluster
 
 
 def own_kib(pid: int) -> int:

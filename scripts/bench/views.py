@@ -15,9 +15,9 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
 
 from tests.cli.command_process import Terminal
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import Tab, browsing
 from tests.gateway.gateway_rig import Gateway
+from tests.support.cluster_rig import Cluster, temporary_cluster
 
 FRAMES = """window.longest = 0;
 (function frame(before) {

@@ -12,11 +12,11 @@ from pathlib import Path
 from urllib.parse import quote
 
 from tests.cli.command_process import Terminal
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import Browser, Tab, browsing
 from tests.gateway.drillpage import click, cut_off_while_writing, do
 from tests.support import example
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.ports import free_ports_in_a_row
 from tests.support.sandbox import ROOT
 from zraft import Client, DistDict

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.cluster.statuses import status
+from tests.support.statuses import status
 from zraft import config
 from zraft.admin.observe.findings import Level, Verdict
 from zraft.cli.common import status_text

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.cluster.statuses import status
+from tests.support.statuses import status
 from zraft.cli.common.status_text import lease_lines
 from zraft.wire.script_lease import LeaseView
 

@@ -9,7 +9,7 @@ from unittest.mock import MagicMock
 import pytest
 from msgspec.structs import replace
 
-from tests.cluster.statuses import status
+from tests.support.statuses import status
 from zraft import config
 from zraft.admin.job.history import JobRun, PowerOff, PowerOffResult
 from zraft.cli import commands, hooks, key, lease, log, machine, member, service, verify

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.client.fake_store import FakeStore, fake_store
-from tests.cluster.statuses import status
+from tests.support.statuses import status
 from zraft import AsyncClient, DistDict
 from zraft.admin import key_file
 from zraft.admin.job import polling, removal, start, stop

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.cluster.statuses import status
+from tests.support.statuses import status
 from zraft.admin.observe.roles import assign_roles
 
 ANSWERS = {

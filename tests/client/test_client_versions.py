@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.client.fake_cluster import FakeCluster
-from tests.cluster.statuses import status
+from tests.support.statuses import status
 from zraft import __version__
 from zraft.client.transport.status import ask_nodes, refuse_old_leader
 from zraft.errors import InvalidRequest

@@ -4,7 +4,7 @@ import json
 import re
 from typing import Any
 
-from tests.cluster.cluster_rig import Cluster
+from tests.support.cluster_rig import Cluster
 
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 

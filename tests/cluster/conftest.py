@@ -1,22 +1,14 @@
 """Fixtures: clusters of real nodes, and data directories of stopped nodes."""
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.cluster.stopped_nodes import contents, stopped
-from tests.support.sandbox import sandbox
+from tests.support.cluster_fixtures import clusters, place
+from tests.support.cluster_rig import Cluster, temporary_cluster
+from tests.support.stopped_nodes import contents, stopped
 
 __all__ = ["clusters", "contents", "place", "shared", "stopped"]
-
-
-@pytest.fixture
-def clusters() -> Iterator[Cluster]:
-    """Yield a temporary directory; its processes are killed after the test."""
-    with temporary_cluster("zc") as made:
-        yield made
 
 
 @pytest.fixture(scope="module")
@@ -28,9 +20,3 @@ def shared() -> Iterator[Cluster]:
         made.remember()
         yield made
         made.stop_and_check(3)
-
-
-@pytest.fixture
-def place() -> Iterator[Path]:
-    with sandbox("zs") as path:
-        yield path

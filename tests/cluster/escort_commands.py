@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from tests.cluster.cluster_rig import Cluster
+from tests.support.cluster_rig import Cluster
 
 
 def shown(shared: Cluster, line: str) -> Any:

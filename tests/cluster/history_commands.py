@@ -3,8 +3,8 @@
 import json
 from typing import Any
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 
 NODES = ["n1", "n2", "n3"]
 

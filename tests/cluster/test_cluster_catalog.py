@@ -6,8 +6,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.cluster.catalog_commands import applied, refused, registered, shown, sorted_parts
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from zraft.client.client import Client
 
 pytestmark = pytest.mark.processes

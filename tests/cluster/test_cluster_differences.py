@@ -8,9 +8,9 @@ from threading import Event, Thread
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
-from tests.cluster.faulty_store import plant_bug
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
+from tests.support.faulty_store import plant_bug
 from tests.support.measuring import LOAD_PAUSE_S
 from zraft import Client, config
 from zraft.errors import Unavailable

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.stopped_nodes import SESSION, VOTERS, StoppedNodes, log, started
+from tests.support.stopped_nodes import SESSION, VOTERS, StoppedNodes, log, started
 from zraft.admin.key_file import renewal_command
 from zraft.cli.snapshot import restore
 from zraft.keys import new_pair

@@ -10,9 +10,9 @@ import pytest
 import yaml
 import zmq
 
-from tests.cluster.procfile import ENDS, start_honcho
 from tests.support.awaiting import eventually
 from tests.support.executables import write_script
+from tests.support.procfile import ENDS, start_honcho
 from tests.support.sandbox import ROOT
 from zraft import config, files
 from zraft.cluster import existing_data

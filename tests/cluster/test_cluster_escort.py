@@ -12,9 +12,9 @@ import termios
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.cluster.escort_commands import leader_of, newest, places, shown, table
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.sandbox import ZRAFT
 
 pytestmark = pytest.mark.processes

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 
 pytestmark = pytest.mark.processes
 

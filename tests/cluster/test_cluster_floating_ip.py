@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.cluster.saved_flags import save_flags
 from tests.support.manual import PAGE_OF
+from tests.support.saved_flags import save_flags
 from zraft import config
 from zraft.cli.service import unit_text
 from zraft.cluster import floating_ip

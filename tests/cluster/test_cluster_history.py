@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.cluster.history_commands import NODES, shown, transfer
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.sandbox import ZRAFT
 from zraft.client.client import Client
 

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.executables import write_program, write_script
 
 pytestmark = pytest.mark.processes

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.sandbox import ZRAFT
 
 pytestmark = pytest.mark.processes

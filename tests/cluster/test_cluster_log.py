@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 
 pytestmark = pytest.mark.processes
 KEYS = ["index", "term", "kind", "time_ms", "text", "applied"]

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from tests.cluster.stopped_nodes import VOTERS, StoppedNodes, damage_log, disk_id, log, planned
 from tests.replica.membership.emptied_nodes import LONG_MS, Nodes, founded_again, used
+from tests.support.stopped_nodes import VOTERS, StoppedNodes, damage_log, disk_id, log, planned
 from zraft.admin.observe.findings import Level
 from zraft.admin.observe.verdict import judge
 from zraft.cli.common.status_text import warnings_of

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.measuring import LOAD_PAUSE_S
 from tests.support.sandbox import ZRAFT
 from zraft import config

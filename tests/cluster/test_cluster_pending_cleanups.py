@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from tests.cluster.statuses import status
+from tests.support.statuses import status
 from zraft.cli.cluster import _reporting_services
 from zraft.cli.common import streams
 from zraft.cluster import pending_cleanups

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
-from tests.cluster.procfile import ENDS, start_honcho
+from tests.support.cluster_rig import Cluster
 from tests.support.example import shipped_text
 from tests.support.ports import free_port
+from tests.support.procfile import ENDS, start_honcho
 from tests.support.sandbox import ROOT, Sandbox
 from zraft import config
 

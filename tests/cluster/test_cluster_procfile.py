@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.cluster.cluster_rig import NODES, Cluster
-from tests.cluster.procfile import ENDS, start_honcho
 from tests.support import example
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import NODES, Cluster
 from tests.support.executables import write_script
+from tests.support.procfile import ENDS, start_honcho
 from tests.support.sandbox import ROOT
 
 pytestmark = pytest.mark.processes

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.replica import job_situations
 from tests.support import example
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from zraft.cli.cluster import up
 from zraft.cli.common.nearby import note_unread_checkout
 from zraft.config.places import CHECKOUT

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.cluster.stopped_nodes import MEMBERSHIP, SESSION, StoppedNodes, damage_log, disk_id, log, planned, survivors
+from tests.support.stopped_nodes import MEMBERSHIP, SESSION, StoppedNodes, damage_log, disk_id, log, planned, survivors
 from zraft.cli import recover as command
 from zraft.cli.snapshot import restore
 from zraft.cluster import recovery as recover

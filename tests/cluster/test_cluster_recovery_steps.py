@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.stopped_nodes import StoppedNodes, log
+from tests.support.stopped_nodes import StoppedNodes, log
 from zraft.cluster import recovery
 from zraft.storage.snapshots import DIRECTORY, file_name
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 
 pytestmark = pytest.mark.processes
 

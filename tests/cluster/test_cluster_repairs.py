@@ -6,8 +6,8 @@ import shutil
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.ports import free_ports_in_a_row
 
 pytestmark = pytest.mark.processes

@@ -9,8 +9,8 @@ from contextlib import ExitStack, closing
 import pytest
 
 from tests.cli.command_process import Process
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from zraft import Client, config
 from zraft.errors import ClusterReplaced
 from zraft.monitor.feed import LiveFeed

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.stopped_nodes import SESSION, VOTERS, StoppedNodes, log, started
+from tests.support.stopped_nodes import SESSION, VOTERS, StoppedNodes, log, started
 from zraft.cluster import recovery as restore
 from zraft.errors import ConfigError, NotFound, StorageError
 from zraft.machines.kv.commands import Get, decode_entry, encode

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from tests.cluster.statuses import status
+from tests.support.statuses import status
 from zraft.cluster import rolling
 from zraft.config import Config, Node
 from zraft.config.schema import Membership

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.executables import write_script
 from tests.support.ports import free_port
 

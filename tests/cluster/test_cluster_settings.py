@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.cluster.cluster_rig import Cluster
 from tests.compatibility import archives
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.executables import write_script
 from tests.support.ports import free_port, free_ports_in_a_row
 from tests.support.sandbox import ROOT

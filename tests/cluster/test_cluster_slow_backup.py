@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.support.awaiting import PATIENCE_S, alive, eventually
+from tests.support.cluster_rig import temporary_cluster
 from zraft import Client
 
 pytestmark = pytest.mark.processes

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
+from tests.support.cluster_rig import Cluster
 from zraft import Client
 from zraft import config as configuration
 from zraft.admin.backup import fetch_state

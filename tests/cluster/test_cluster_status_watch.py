@@ -9,8 +9,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.support.awaiting import alive, eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.sandbox import ROOT
 
 pytestmark = pytest.mark.processes

@@ -5,8 +5,8 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.cluster.cluster_rig import COMMAND_S, temporary_cluster
 from tests.job.finishing_worker import FLAGS, FinishingWorker
+from tests.support.cluster_rig import COMMAND_S, temporary_cluster
 from tests.support.ports import free_ports_in_a_row
 from zraft.signals import CLUSTER_STOPS_MS
 

@@ -10,8 +10,8 @@ import sys
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.executables import write_script
 
 pytestmark = pytest.mark.processes

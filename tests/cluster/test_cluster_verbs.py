@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import alive, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.sandbox import ZRAFT
 from zraft.config import load
 from zraft.supervisor.process_log import ProcessLogReader

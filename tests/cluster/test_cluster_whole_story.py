@@ -7,8 +7,8 @@ import select
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 
 pytestmark = pytest.mark.processes
 

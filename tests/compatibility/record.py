@@ -19,12 +19,12 @@ import sys
 import tarfile
 from pathlib import Path
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility.archives import HERE, version_of
 from tests.compatibility.interface_record import RECORD, extend
 from tests.compatibility.record_full import record_full
 from tests.compatibility.released_versions import unpack, unpack_data
 from tests.compatibility.replays import record_replay
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.sandbox import ROOT
 
 KEPT = ("cluster.yaml", "backup.snap", "data")

@@ -11,11 +11,11 @@ import signal
 import subprocess
 import sys
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility.archives import HERE, pack_project
 from tests.compatibility.record_full import JOB, use_release
 from tests.compatibility.released_versions import unpack
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 from tests.support.sandbox import ZRAFT, sandbox
 from zraft import Client

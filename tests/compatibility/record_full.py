@@ -12,11 +12,11 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility import contents
 from tests.compatibility.archives import HERE, pack_project, version_of
 from tests.compatibility.released_versions import unpack
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT, sandbox
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
 

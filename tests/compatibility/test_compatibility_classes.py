@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.compatibility import agenda
 from tests.compatibility.released_versions import LATEST, NEW, ROOT, old_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.measuring import size
 from zraft import Client
 

@@ -5,9 +5,9 @@ import shutil
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.released_versions import LATEST, unpack
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 from zraft.machines.kv.commands import UNKNOWN_COMMAND, UNKNOWN_QUERY
 from zraft.raft.messages import REMOVED
 from zraft.wire import transfer_words

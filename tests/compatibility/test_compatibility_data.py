@@ -5,9 +5,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility.archives import HERE, version_of
 from tests.compatibility.released_versions import unpack_data
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from zraft import config
 from zraft.cluster import recovery
 from zraft.machines.kv.commands import decode_entry

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.archives import HERE, unpack_project
+from tests.support.cluster_rig import temporary_cluster
 
 
 @pytest.mark.processes

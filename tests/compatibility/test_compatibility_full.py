@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility import contents
 from tests.compatibility.archives import HERE, unpack_project, version_of
 from tests.compatibility.contents import CENTURY_S, PARTS, Version
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from zraft import Client, MachineFailed
 from zraft.machines.kv.commands import Range
 

@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.released_versions import LATEST, install_over, unpack
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 from zraft import __version__
 
 pytestmark = pytest.mark.processes

@@ -4,10 +4,10 @@ from datetime import UTC, tzinfo
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility import agenda
 from tests.compatibility.archives import HERE, unpack_project
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 
 
 @pytest.mark.processes

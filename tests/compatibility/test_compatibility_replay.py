@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.archives import HERE, unpack_project
 from tests.compatibility.replays import RECORD, checksum, replay
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.sandbox import ROOT
 
 RECORDED = json.loads(RECORD.read_text())

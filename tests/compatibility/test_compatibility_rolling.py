@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.released_versions import LATEST, NEW, ROOT, unpack
 from tests.compatibility.writer import Writer
 from tests.discovery.conftest import name  # noqa: F401 - a fixture
 from tests.node.node_rig import NodeRig
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.example import shipped_text
 from tests.support.executables import write_program
 from tests.support.manual import PAGE_OF

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.ports import free_ports_in_a_row
 from zraft.config.environment import misspelt
 

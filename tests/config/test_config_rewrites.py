@@ -14,8 +14,8 @@ from random import Random
 import pytest
 import yaml
 
-from tests.cluster.saved_flags import save_flags
 from tests.support.networktools import needs_root_and
+from tests.support.saved_flags import save_flags
 from zraft import config
 from zraft.config import node_list
 from zraft.config.client_file import set_cluster_keys

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from zraft import Client
 
 

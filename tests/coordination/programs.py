@@ -8,8 +8,8 @@ import textwrap
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import PATIENCE_S
+from tests.support.cluster_rig import Cluster
 
 BEGINNING = """
 import os, signal, sys, threading, time, traceback

@@ -16,8 +16,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.etcd.etcd_rig import real_etcd
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.sandbox import ZRAFT
 from zraft import Client
 from zraft.cli.kv import transfer

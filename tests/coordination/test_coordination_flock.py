@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import PATIENCE_S, alive, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.executables import write_program
 from tests.support.sandbox import ZRAFT
 from zraft import Client

@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.coordination.programs import run
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from zraft import Client
 
 pytestmark = pytest.mark.processes

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
+from tests.support.cluster_rig import Cluster
 
 pytestmark = pytest.mark.processes
 

@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from zraft import AsyncClient, Client, StoreFull, config, errors
 from zraft.client.transactions import Delete, Get, Nested, Put
 from zraft.client.watching import watcher

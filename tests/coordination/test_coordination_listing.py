@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.sandbox import ZRAFT
 from zraft import AsyncClient, Client
 from zraft.client.lock_holders import VALUE_SHOWN_MAX, with_note

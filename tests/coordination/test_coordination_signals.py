@@ -5,9 +5,9 @@ import signal
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.coordination.programs import run, start
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from zraft import Client
 
 pytestmark = pytest.mark.processes

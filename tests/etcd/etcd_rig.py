@@ -19,8 +19,8 @@ import grpc
 import pytest
 from google.protobuf import json_format
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.ports import free_port, free_ports_in_a_row
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.api import METHODS

@@ -15,11 +15,11 @@ from unittest import mock
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.etcd.etcd_rig import Caller, Grpc, Refused, Stream, _checked, _documents, answers, text_of
 from tests.gateway import gateway_rig
 from tests.promises.promises_memory import memory
 from tests.support.awaiting import PATIENCE_S, alive, eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.ports import free_port
 from zraft import config
 from zraft.client.transport.status import Elected, ask_statuses, elected

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.etcd.etcd_rig import (
     OF_ETCDCTL,
     Json,
@@ -22,6 +21,7 @@ from tests.etcd.etcd_rig import (
     real_etcd,
 )
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import temporary_cluster
 from zraft import Client
 
 pytestmark = [pytest.mark.processes, needs_etcdctl]

@@ -7,11 +7,11 @@ from contextlib import closing, suppress
 import grpc
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
-from tests.cluster.faulty_store import plant_bug
 from tests.etcd.etcd_rig import Caller, Grpc, Json, Refused, Served, b64, served, under
 from tests.gateway.gateway_rig import Gateway
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
+from tests.support.faulty_store import plant_bug
 
 pytestmark = pytest.mark.processes
 

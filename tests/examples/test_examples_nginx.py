@@ -16,8 +16,8 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 from tests.support.ports import free_port, free_ports_in_a_row
 from tests.support.sandbox import ZRAFT, sandbox

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.replica.virtual_fixtures import cluster, leader, session
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 
 __all__ = ["app", "cluster", "leader", "session"]

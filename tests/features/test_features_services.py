@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.cli.command_process import Process
-from tests.cluster.cluster_rig import Cluster
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.sandbox import ZRAFT
 from zraft import Client, config, errors
 from zraft.config.schema import OPTIONS

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.raft import transcript
 from tests.replica.replies import value_in
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.sandbox import ROOT, ZRAFT
 from zraft import Client, DistDict, config
 from zraft.machines.kv.commands import Delete, Get, Put, encode

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.executables import write_script
 from tests.support.networktools import needs_root_and
 from tests.wire.whole_events import whole

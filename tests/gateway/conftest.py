@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.gateway_rig import Gateway
+from tests.support.cluster_rig import Cluster, temporary_cluster
 
 
 @pytest.fixture(scope="package")

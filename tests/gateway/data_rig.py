@@ -5,10 +5,10 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import NamedTuple
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.gateway.asgi import Response
 from tests.gateway.gateway_rig import Gateway
 from tests.support.awaiting import PATIENCE_S
+from tests.support.cluster_rig import temporary_cluster
 from zraft import Client
 
 TEXTS = (

@@ -3,10 +3,10 @@
 import json
 from functools import partial
 
-from tests.cluster.cluster_rig import Cluster
-from tests.cluster.shownlogs import cut_off_with_a_lost_entry
 from tests.gateway.browser import Tab
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
+from tests.support.shownlogs import cut_off_with_a_lost_entry
 
 _BOXES = """[...document.querySelectorAll('#logs .box')].map((box) => [box.dataset.node, Number(box.dataset.index),
     Number(box.textContent), box.classList.contains('committed')])"""

@@ -8,8 +8,8 @@ import threading
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.sandbox import ZRAFT
 
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import PROGRAM, Browser, Tab, browsing
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.stream import Stream, leader_of
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 
 pytestmark = [

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.stream import Stream, leader_of
+from tests.support.cluster_rig import temporary_cluster
 
 pytestmark = pytest.mark.processes
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from zraft import config
 from zraft.config import Config
 from zraft.errors import InvalidRequest, NotFound

@@ -14,10 +14,10 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
-from tests.cluster.cluster_rig import Cluster
 from tests.gateway.access_rig import basic
 from tests.gateway.asgi import ask
 from tests.gateway.gateway_rig import Gateway
+from tests.support.cluster_rig import Cluster
 from zraft.gateway import connection, limits
 from zraft.gateway.connection import HEADERS_BYTES_MAX, Connection
 from zraft.gateway.users import hash_password

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.stream import Stream, leader_of
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from zraft.gateway.ui import live
 from zraft.gateway.ui.live import BEHIND_MAX, PAGES_MAX, Pages
 

@@ -5,13 +5,13 @@ from contextlib import closing
 import pytest
 
 from tests.cli.command_process import Terminal
-from tests.cluster.cluster_rig import temporary_cluster
-from tests.cluster.shownlogs import await_same_as_log_show, log_of
 from tests.gateway.browser import PROGRAM, browsing
 from tests.gateway.drillpage import boxes, click, cut_off_while_writing, do
 from tests.gateway.gateway_rig import Gateway
 from tests.keys.keyed_cluster import keyed_cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import temporary_cluster
+from tests.support.shownlogs import await_same_as_log_show, log_of
 from zraft.errors import AccessDenied
 
 pytestmark = [

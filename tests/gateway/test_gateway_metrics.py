@@ -8,10 +8,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.metrics_rig import needs_promtool, numbers, scrape
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import WATCH, Counters, RequestCounts
 from zraft.wire.requests import Status

@@ -5,10 +5,10 @@ import subprocess
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.etcd.etcd_rig import needs_etcdctl
 from tests.gateway.gateway_rig import Gateway
 from tests.support.awaiting import PATIENCE_S
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.networktools import needs_root_and
 from tests.support.ports import free_ports_in_a_row
 

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import NAME, PROGRAM, Browser, browsing
 from tests.gateway.certificates import authority, signed
 from tests.gateway.drillpage import do
@@ -17,6 +16,7 @@ from tests.gateway.gateway_rig import Gateway
 from tests.gateway.proxy import needs_nginx, proxying
 from tests.gateway.stream import Stream
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.ports import free_port
 from zraft.gateway.users import hash_password
 

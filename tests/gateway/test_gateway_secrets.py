@@ -7,9 +7,9 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from tests.support.awaiting import PATIENCE_S, SOON_S, eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.sandbox import sandbox
 from zraft import config
 from zraft.gateway.ui.live import Watcher

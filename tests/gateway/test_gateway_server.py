@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.gateway.access_rig import basic
 from tests.gateway.gateway_rig import Gateway
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 
 
 def test_schema_names_program_and_version(gateway: Gateway) -> None:

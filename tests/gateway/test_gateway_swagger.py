@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.gateway.browser import NAME, PROGRAM, browsing
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.proxy import needs_nginx, proxying
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.ports import free_port
 from zraft.gateway.users import hash_password
 

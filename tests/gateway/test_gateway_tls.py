@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.gateway.certificates import authority, openssl
 from tests.gateway.gateway_rig import Gateway
 from tests.support.awaiting import PATIENCE_S
+from tests.support.cluster_rig import Cluster
 
 pytestmark = pytest.mark.processes
 

@@ -1,5 +1,5 @@
 """Fixtures: those of the tests of clusters."""
 
-from tests.cluster.conftest import clusters, place
+from tests.support.cluster_fixtures import clusters, place
 
 __all__ = ["clusters", "place"]

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from typing import Protocol
 
-from tests.cluster.cluster_rig import COMMAND_S, Cluster
 from tests.support.awaiting import PATIENCE_S
+from tests.support.cluster_rig import COMMAND_S, Cluster
 from tests.support.executables import write_script
 from tests.support.manual import PAGE_OF
 from tests.support.ports import free_port

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.job_trials import job
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 
 pytestmark = pytest.mark.processes
 START = 'touch "up.$ZRAFT_NODE"'

@@ -10,9 +10,9 @@ from contextlib import contextmanager, suppress
 import psutil
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.keys.keyed_cluster import keyed_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.ports import free_ports_in_a_row
 from tests.support.sandbox import children, kill_all
 from zraft import Client, config

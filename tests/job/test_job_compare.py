@@ -7,8 +7,8 @@ import threading
 import msgspec
 import pytest
 
-from tests.cluster.statuses import status
 from tests.support.awaiting import eventually
+from tests.support.statuses import status
 from zraft.admin.observe import drift
 from zraft.cluster.job.unapplied import unapplied_edits
 from zraft.config.effective import Report, settings_of

@@ -8,9 +8,9 @@ from contextlib import contextmanager
 import psutil
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.finishing_worker import FLAGS, FinishingWorker
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import temporary_cluster
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
 

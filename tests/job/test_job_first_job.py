@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from tests.cli.command_process import Process
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.ports import free_port, free_ports_in_a_row
 
 pytestmark = pytest.mark.processes

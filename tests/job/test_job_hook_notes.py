@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
-from tests.cluster.procfile import start_honcho
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.executables import write_script
+from tests.support.procfile import start_honcho
 from tests.support.sandbox import ROOT
 from zraft.cli.hooks import check
 from zraft.cluster.job.hook_notes import hook_notes

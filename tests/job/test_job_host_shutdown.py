@@ -8,8 +8,8 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.support.awaiting import alive, eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.measuring import size
 from tests.support.ports import free_ports_in_a_row
 from tests.support.sandbox import ZRAFT, children

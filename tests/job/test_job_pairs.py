@@ -6,9 +6,9 @@ import signal
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.job_trials import job
 from tests.support.awaiting import alive, eventually
+from tests.support.cluster_rig import temporary_cluster
 from zraft.config.edit import with_value
 
 pytestmark = pytest.mark.processes

@@ -6,10 +6,10 @@ import time
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.job_trials import job
 from tests.replica import job_situations as situations
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 from zraft.admin.job.history import Ending, JobRun
 from zraft.admin.job.output import Output
 from zraft.cli.job.logs import notes

@@ -5,8 +5,8 @@ import signal
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 
 pytestmark = pytest.mark.processes
 SCRIPTS = {

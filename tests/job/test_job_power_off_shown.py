@@ -6,8 +6,8 @@ import signal
 
 import pytest
 
-from tests.cluster.cluster_rig import COMMAND_S, temporary_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import COMMAND_S, temporary_cluster
 from tests.support.short_commands import as_text, run_zraft
 
 pytestmark = pytest.mark.processes

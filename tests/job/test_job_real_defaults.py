@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.job.real_services import BLOCKS, LOOK_EVERY_S, NODES, observing, shell
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough, pytest.mark.timeout(600)]

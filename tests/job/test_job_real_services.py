@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.job.job_trials import job
 from tests.job.real_services import NODES, Nginx, Redis, Service, commands_for, copies, observing, save_files, shell
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 from tests.support.manual import blocks
 

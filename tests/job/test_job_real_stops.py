@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.job.job_trials import job
 from tests.job.real_services import BLOCKS, shell
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_script
 from tests.support.manual import PAGE_OF
 

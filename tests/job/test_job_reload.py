@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
-from tests.cluster.procfile import start_honcho
 from tests.job.job_trials import job, runs
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
+from tests.support.procfile import start_honcho
 from zraft.client.transport.status import ask_nodes
 from zraft.config.edit import with_value
 from zraft.config.effective import file_checksum

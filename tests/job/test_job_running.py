@@ -9,8 +9,8 @@ import sys
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_program, write_script
 from zraft.hooks.programs import VARIABLES
 from zraft.job.script_env import SHIM_DIRECTORY

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.job_trials import job, runs, writing
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.executables import write_script
 from tests.support.ports import free_ports_in_a_row
 

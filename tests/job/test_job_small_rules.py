@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.cluster.statuses import status
 from tests.replica import job_situations as situations
+from tests.support.statuses import status
 from zraft.job.shell_words import wrapped_command
 from zraft.job.state.job_state import job_state
 from zraft.job.state.job_words import explain

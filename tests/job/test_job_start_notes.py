@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.executables import write_script
 from tests.support.ports import free_ports_in_a_row
 from zraft import config

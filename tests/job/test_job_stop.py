@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.job_trials import job, runs, writing
 from tests.keys.keyed_cluster import keyed_cluster
 from tests.support.awaiting import alive, eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.executables import write_script
 from zraft.config.edit import with_value
 

@@ -11,9 +11,9 @@ import psutil
 import pytest
 import redis
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.finishing_worker import FLAGS, GRACE_S, FinishingWorker
 from tests.support.awaiting import PATIENCE_S, alive, eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]

@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.job_trials import job
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.executables import write_script
 from zraft.config.edit import with_value
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.executables import write_script
 from zraft import config
 from zraft.cluster.job.hook_notes import unused_file

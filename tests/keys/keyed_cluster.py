@@ -10,8 +10,8 @@ from typing import Any
 
 import yaml
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.ports import free_port
 from zraft import Client, config
 from zraft.admin.key_file import create_key_file

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from tests.cluster.statuses import status
+from tests.support.statuses import status
 from tests.wire.whole_events import whole
 from zraft.cli.monitor.printer import brief_text
 from zraft.monitor import chronicle as module

@@ -9,9 +9,9 @@ import msgspec
 import pytest
 
 from tests.cli.command_process import Terminal
-from tests.cluster.cluster_rig import temporary_cluster
-from tests.cluster.shownlogs import await_same_as_log_show, cut_off_with_a_lost_entry, log_of
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
+from tests.support.shownlogs import await_same_as_log_show, cut_off_with_a_lost_entry, log_of
 from zraft.admin.observe.roles import role_word
 from zraft.cli.common.recording import Player
 from zraft.cli.common.screen import Screen

@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.node.node_rig import NodeRig
 from tests.support.awaiting import alive, eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.executables import write_script
 
 pytestmark = pytest.mark.processes

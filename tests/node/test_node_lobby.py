@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.cluster.stopped_nodes import StoppedNodes
+from tests.support.stopped_nodes import StoppedNodes
 from zraft.discovery.bootstrap import Identity, Terms
 from zraft.node import lobby
 

@@ -6,8 +6,8 @@ from contextlib import suppress
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.patterns.programs import Programs
+from tests.support.cluster_rig import temporary_cluster
 
 
 @pytest.fixture(scope="module")

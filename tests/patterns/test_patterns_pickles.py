@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
+from tests.support.cluster_rig import temporary_cluster
 
 PICKLES = """
 import pickle, sys, zraft

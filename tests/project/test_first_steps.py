@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import NODES, Cluster, temporary_cluster
-from tests.cluster.procfile import start_honcho
 from tests.support.awaiting import PATIENCE_S, alive, eventually
+from tests.support.cluster_rig import NODES, Cluster, temporary_cluster
+from tests.support.procfile import start_honcho
 
 pytestmark = [pytest.mark.processes, pytest.mark.quick]
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 import yaml
 
-from tests.cluster.cluster_rig import temporary_cluster
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.ports import free_port
 from tests.support.sandbox import ROOT
 from zraft.system.descriptors import is_readable

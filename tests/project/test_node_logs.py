@@ -12,7 +12,7 @@ from tests.support.sandbox import ROOT, sandbox
 TESTS = """
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.sandbox import sandbox
 
 

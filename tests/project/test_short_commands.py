@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.ports import free_ports_in_a_row
 from tests.support.sandbox import ZRAFT, clean_environment
 from tests.support.short_commands import SHORT, Resident, is_short, run_zraft

@@ -4,10 +4,10 @@ from collections.abc import Generator, Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.compatibility.released_versions import unpack
 from tests.promises.promises_bridge import Bridge
 from tests.promises.promises_hosts import Host, Network, network_of, this_host
+from tests.support.cluster_rig import Cluster
 from tests.support.sandbox import Sandbox, sandbox
 
 _FAILED = pytest.StashKey[bool]()

@@ -15,8 +15,8 @@ import time
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-from tests.cluster.cluster_rig import Cluster, Led, temporary_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, Led, temporary_cluster
 
 PATIENCE_S = 60.0
 DRILLS = {

@@ -3,8 +3,8 @@
 import os
 from pathlib import Path
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import PATIENCE_S
+from tests.support.cluster_rig import Cluster
 from tests.support.measuring import size
 from zraft.client.observe.event_log import read_past
 

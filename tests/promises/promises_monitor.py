@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from tests.cluster.cluster_rig import NODES, Cluster
 from tests.support.awaiting import SOON_S, eventually
+from tests.support.cluster_rig import NODES, Cluster
 from zraft.raft.types import NodeId
 from zraft.wire.events import Event
 

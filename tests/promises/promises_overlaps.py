@@ -25,11 +25,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.cluster.cluster_rig import NODES, Cluster, Led
 from tests.promises.promises_harm import GRACE_MS, HARMS, Harm, Victim, node_killed
 from tests.promises.promises_ledger import MODES, Ledger, Line
 from tests.promises.promises_long_stops import LONG_STOP_HARMS, STOP_GRACE_S
 from tests.support.awaiting import SOON_S, eventually
+from tests.support.cluster_rig import NODES, Cluster, Led
 from tests.support.measuring import median
 from tests.support.sandbox import Sandbox
 from zraft.raft.types import NodeId

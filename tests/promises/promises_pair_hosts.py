@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.promises.promises_joined import listen
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.sandbox import ROOT, children
 
 HOSTS = ("a", "b", "c")

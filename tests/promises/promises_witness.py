@@ -34,9 +34,9 @@ from pathlib import Path
 from subprocess import CompletedProcess
 from typing import NamedTuple
 
-from tests.cluster.cluster_rig import Cluster
 from tests.promises.promises_copies import Copy, reported_as_up, unnamed
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.executables import write_script
 from tests.support.sandbox import Sandbox
 from zraft.raft.types import NodeId

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import NODES, Cluster, Led
 from tests.support.awaiting import SOON_S, eventually
+from tests.support.cluster_rig import NODES, Cluster, Led
 from tests.support.measuring import LIMIT_S, figures, size
 from tests.support.worker import Worker
 from zraft import Client

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import NODES, Cluster
 from tests.support.awaiting import SOON_S, eventually
+from tests.support.cluster_rig import NODES, Cluster
 from tests.support.example import shipped_text
 from tests.support.executables import write_script
 from tests.support.measuring import LIMIT_S, figures, size

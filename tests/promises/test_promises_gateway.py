@@ -9,9 +9,9 @@ from contextlib import suppress
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.promises.promises_memory import MIB, SECONDS, memory, unanswered
 from tests.support.awaiting import PATIENCE_S
+from tests.support.cluster_rig import Cluster
 from tests.support.measuring import figures, size
 from tests.support.sandbox import Sandbox
 

@@ -8,10 +8,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.cluster.cluster_rig import NODES, Cluster, Led
 from tests.promises.promises_harm import Harm, Victim, node_killed, node_stopped
 from tests.promises.promises_ledger import Ledger
 from tests.support.awaiting import SOON_S, eventually
+from tests.support.cluster_rig import NODES, Cluster, Led
 from tests.support.measuring import LIMIT_S, SOAK, figures, median, size
 from tests.support.sandbox import Sandbox
 from tests.support.worker import Worker

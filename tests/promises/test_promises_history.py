@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cluster_rig import NODES, Cluster, Led
 from tests.promises.promises_monitor import Monitor, monitoring
 from tests.support.awaiting import SOON_S, eventually
+from tests.support.cluster_rig import NODES, Cluster, Led
 from tests.support.measuring import LIMIT_S, figures, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough, pytest.mark.timeout(LIMIT_S)]

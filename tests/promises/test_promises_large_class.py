@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.promises import records
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.measuring import size
 from zraft import Client
 

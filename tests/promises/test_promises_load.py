@@ -11,8 +11,8 @@ from random import Random
 import msgspec
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import SOON_S, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.measuring import LIMIT_S, figures, size
 from tests.support.sandbox import ZRAFT
 from tests.support.worker import Worker

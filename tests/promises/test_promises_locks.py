@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, Led
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, Led
 from tests.support.executables import write_script
 from tests.support.measuring import LIMIT_S, figures, size
 from tests.support.relay import Relay

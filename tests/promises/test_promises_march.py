@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, Led
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, Led
 from tests.support.measuring import LIMIT_S, figures, size
 from zraft import Client
 from zraft.client.escort import Step

@@ -5,8 +5,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.measuring import LIMIT_S, figures, percentile, size
 from tests.support.worker import Worker
 from zraft import Client

@@ -4,8 +4,8 @@ import time
 
 import pytest
 
-from tests.cluster.cluster_rig import NODES, Cluster, Led
 from tests.support.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.support.cluster_rig import NODES, Cluster, Led
 from tests.support.measuring import LIMIT_S, figures, median, size
 from tests.support.worker import Worker
 from zraft import Client

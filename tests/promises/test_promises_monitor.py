@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, Led
 from tests.promises.promises_monitor import Monitor, monitoring
 from tests.support.awaiting import SOON_S, eventually
+from tests.support.cluster_rig import Cluster, Led
 from tests.support.measuring import LIMIT_S, figures, median, percentile, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 import pytest
 import zmq
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.support.cluster_rig import Cluster
 from tests.support.measuring import LIMIT_S, figures, size
 from tests.support.worker import Worker
 from zraft import Client

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.promises.promises_ledger import Ledger
 from tests.support.awaiting import SOON_S
+from tests.support.cluster_rig import Cluster
 from tests.support.measuring import LIMIT_S
 from tests.support.sandbox import Sandbox
 

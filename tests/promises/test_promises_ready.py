@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import NODES, Cluster, Led
 from tests.support.awaiting import SOON_S
+from tests.support.cluster_rig import NODES, Cluster, Led
 from tests.support.measuring import LIMIT_S, figures, median, size
 from tests.support.sandbox import Sandbox
 

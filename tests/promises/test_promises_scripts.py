@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.cluster.cluster_rig import NODES, Cluster, Led
 from tests.promises.promises_monitor import Monitor, monitoring
 from tests.support.awaiting import SOON_S, eventually
+from tests.support.cluster_rig import NODES, Cluster, Led
 from tests.support.executables import write_script
 from tests.support.measuring import LIMIT_S, figures, size
 from tests.support.sandbox import Sandbox

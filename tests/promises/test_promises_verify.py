@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
+from tests.support.cluster_rig import Cluster
 from tests.support.measuring import LIMIT_S, figures, size
 from tests.support.worker import Worker
 from zraft.admin import load

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 import pytest
 import zmq
 
-from tests.cluster.cluster_rig import Cluster
 from tests.promises.promises_memory import MIB, memory, unanswered
+from tests.support.cluster_rig import Cluster
 from tests.support.measuring import figures, size
 from tests.support.sandbox import Sandbox
 from tests.support.worker import Worker

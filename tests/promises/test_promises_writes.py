@@ -9,8 +9,8 @@ from functools import partial
 
 import pytest
 
-from tests.cluster.cluster_rig import NODES, Cluster, Led
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import NODES, Cluster, Led
 from tests.support.measuring import LIMIT_S, figures, size
 from tests.support.worker import Worker
 from zraft import Client

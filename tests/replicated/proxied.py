@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import msgspec
 
 import zraft
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
+from tests.support.cluster_rig import Cluster, temporary_cluster
 
 
 class Job(msgspec.Struct):

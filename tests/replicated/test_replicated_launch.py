@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support import ports
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from zraft import Client, config
 from zraft.cluster.launch import UpOptions, prepare, stop
 from zraft.config.machine_list import Choice

@@ -4,9 +4,9 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.replicated.mistaken import place
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import temporary_cluster
 from zraft import Client, config
 from zraft.client.observe.subscriptions import Subscriptions
 from zraft.errors import MachineFailed

@@ -17,10 +17,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.cluster.cluster_rig import Cluster
 from tests.replicated.plain_machine import Board
 from tests.replicated.proxied import Job, Queue, Taken, running
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import Cluster
 from zraft import AsyncClient, Client, InvalidRequest, Unavailable, config
 from zraft.client import query_watch
 from zraft.client.transport import watched_queries

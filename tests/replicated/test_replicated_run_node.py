@@ -14,8 +14,8 @@ from types import SimpleNamespace
 import pytest
 
 import zraft
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.awaiting import alive, eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from zraft.client.transport.status import ask_statuses
 from zraft.config import Config, Node
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError

@@ -10,8 +10,8 @@ from itertools import count
 
 import pytest
 
-from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.sandbox import ROOT
 from zraft import Client, InvalidRequest
 

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.conftest import clusters, place
 from tests.supervisor.supervisor_rig import SupervisorRig
+from tests.support.cluster_fixtures import clusters, place
 
 __all__ = ["clusters", "fake", "place"]
 

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.cluster.statuses import status
+from tests.support.statuses import status
 from zraft.client.transport.status import elected
 from zraft.raft.types import Endpoints
 from zraft.supervisor.gateways import Gateways

@@ -15,8 +15,8 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from tests.cluster.cluster_rig import temporary_cluster
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.cluster_rig import temporary_cluster
 from tests.support.executables import write_script
 from tests.support.ports import free_port
 from tests.support.sandbox import ROOT, sandbox

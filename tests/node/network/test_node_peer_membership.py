@@ -3,7 +3,7 @@
 from pathlib import Path
 from unittest.mock import Mock
 
-from tests.cluster.stopped_nodes import MEMBERSHIP, StoppedNodes
+from tests.support.stopped_nodes import MEMBERSHIP, StoppedNodes
 from zraft.node.network.peers import PeerMembership
 
 

@@ -4,8 +4,8 @@ import io
 import json
 from contextlib import redirect_stdout
 
-from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import eventually
+from tests.support.cluster_rig import Cluster
 from zraft.cli import commands
 
 

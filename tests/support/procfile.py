@@ -9,7 +9,7 @@ from pathlib import Path
 
 import yaml
 
-from tests.cluster.cluster_rig import Cluster
+from tests.support.cluster_rig import Cluster
 from tests.support.example import shipped_text
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT

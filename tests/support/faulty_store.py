@@ -2,7 +2,7 @@
 
 import os
 
-from tests.cluster.cluster_rig import Cluster
+from tests.support.cluster_rig import Cluster
 
 BUG = """
 import os, sys
