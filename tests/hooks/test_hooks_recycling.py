@@ -12,6 +12,7 @@ from tests.simulation.job_trials import started
 from zraft import config
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.health_check import CheckResult, CheckSettings, CheckState
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.guard.run_queue import Release, RunEnd, RunQueue
 from zraft.hooks.programs import Program
 from zraft.job.script_env import ScriptEnvironment
@@ -121,8 +122,10 @@ def test_whole_replica_does_not_grow_with_restarts():
     assert size_of(leader.replica) < before + 100  # The size varies within a run.
 
 
-def test_restart_that_cannot_start_leaves_the_cleanup_of_earlier_runs_due():
-    worker = Worker(BOTH | {"leader": JOB}, is_lasting=True)
+@pytest.mark.parametrize("on_failure", [OnFailure.STEP_DOWN, OnFailure.RETRY])
+def test_restart_that_cannot_start_leaves_the_cleanup_of_earlier_runs_due(on_failure):
+    follower = replace(BOTH["follower"], on_failure=on_failure)
+    worker = Worker({"leader": JOB, "follower": follower}, is_lasting=True)
     worker.run(3)
     worker.start()
     worker.queue.ended(RunEnd(has_failed=True), worker.hooks.now_ms)

@@ -79,6 +79,16 @@ def test_cleanup_replaces_notification_at_once(led: Guard) -> None:
     assert led.ends == ["replaced"]
 
 
+@pytest.mark.parametrize("newer", ["leader", "follower", "stop"])
+def test_newer_order_waits_for_cleanup(guard: Guard, newer: str) -> None:
+    guard.order(1, "follower")
+    guard.order(2, newer)
+    guard.turn(NOTIFICATION_MS)
+    assert (guard.started, guard.ends) == ([1], [])
+    guard.finish()
+    assert guard.started == [1, 2]
+
+
 def test_stop_does_not_wait_for_notification(guard: Guard) -> None:
     guard.order(1, "leader_changed")
     guard.queue.stop(0)
