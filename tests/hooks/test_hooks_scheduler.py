@@ -493,7 +493,6 @@ def test_retry_delay_is_reset_by_long_run() -> None:
 def test_unrelieved_leader_retries_after_delay() -> None:
     hooks = leading()
     hooks.ended(2, 1)
-    assert hooks.last_run(0).is_broken is False
     hooks.now_ms = BACKOFF_FIRST_MS
     assert history(hooks, established(1)) == ["leader@1 election"]
 
@@ -504,7 +503,7 @@ def test_script_that_cannot_run_hands_over_and_is_tried_again(code: int) -> None
         hooks = leading(on_failure=on_failure)
         hooks.report_now(kind="failed", seq=2, exit_code=code, reason="/hooks/lead: no")
         assert hooks.life.take_transfer_request()
-        assert hooks.life.is_reluctant(999) and hooks.deadline == 1_000 and not hooks.last_run(0).is_broken
+        assert hooks.life.is_reluctant(999) and hooks.deadline == 1_000
 
 
 def test_on_failure_ignore_does_nothing() -> None:

@@ -169,7 +169,6 @@ class Follower:
             version=settings.version,
             python=settings.python,
             feature_level=FEATURE_LEVEL,
-            compares=True,
             machines=state.policy.machines,
             report=state.policy.report,
         )

@@ -197,7 +197,7 @@ class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):
     feature_level: int = 0
     """The newest feature level that it knows; see `FEATURE_LEVEL`."""
     compares: bool = False
-    """Always true. A leader of 0.21 compares its state only with nodes that say so."""
+    """Unused. It keeps the positions of the following fields, by which they are sent."""
     machines: Schemas | None = None
     """The users' machines that it has."""
     report: Report | None = None

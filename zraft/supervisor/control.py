@@ -86,7 +86,7 @@ class Reply(msgspec.Struct, frozen=True):
     result: Any = None
     """Data for the client; for `status` and `wait` a map."""
     version: str = ""
-    """The supervisor's version of zraft; empty from 0.21."""
+    """The supervisor's version of zraft; empty if it is too old to send one."""
 
 
 class ReceivedRequest(NamedTuple):

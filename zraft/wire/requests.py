@@ -78,7 +78,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     unlisted: tuple[MemberName, int] | None = None
     """Id and boot id of the sender, if it is a replica that its cluster's DNS name does not resolve to."""
     version: Version = ""
-    """The sender's version of zraft, which `link.Connector` fills in; empty from 0.21."""
+    """The sender's version of zraft, which `link.Connector` fills in."""
 
 
 class OpenSession(msgspec.Struct, frozen=True, array_like=True):
@@ -299,8 +299,6 @@ class HooksRestart(msgspec.Struct, frozen=True, array_like=True):
 
     id: int
     term: Index = 0
-    allows_new_term: bool = False
-    """Always true. Otherwise a node of 0.21 refuses to restart a pair of hooks."""
 
 
 class RecentEvents(msgspec.Struct, frozen=True, array_like=True):

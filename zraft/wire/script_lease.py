@@ -213,8 +213,6 @@ class ScriptRun(msgspec.Struct, frozen=True):
     """The last line that it printed; empty if it runs well or is done."""
     retry_ms: int | None = None
     """In how many milliseconds this node may run it again; None if it needs no other attempt, or waits for a repair."""
-    is_broken: bool | None = None
-    """Always sent as False. Without it, commands of the previous release take exit code 127 for a lasting fault."""
     is_bundled: bool = False
     """Whether the leader hook is the example that comes with zraft."""
     readiness: str | None = None

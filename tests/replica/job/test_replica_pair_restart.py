@@ -53,7 +53,7 @@ class Pair(Service):
     def ask(self, node):
         releases = Releases(node.replica.placement, node.scheduler, SimpleNamespace(preflight=None), print)
         node.scheduler.change_variables = lambda use: None  # The virtual nodes have no files to read.
-        reply = releases.answer(HooksRestart(1, node.term, allows_new_term=True), Release())
+        reply = releases.answer(HooksRestart(1, node.term), Release())
         node.turn()
         return reply
 

@@ -87,7 +87,7 @@ def _ask_for_restart(config: Config, leader: Status, patience_s: float) -> int |
     """Have the leader restart the job; return the result of its `HooksRestart`."""
     name = leader.node
     refuse_old_leader([leader])
-    request = partial(HooksRestart, term=leader.term, allows_new_term=True)
+    request = partial(HooksRestart, term=leader.term)
     reply = ask_nodes(config, request, nodes=[name], timeout_s=patience_s)[name]
     if reply is None:
         raise OutcomeUnknown(f"{name} has not answered, and may have restarted the job; see zraft job history")

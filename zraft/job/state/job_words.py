@@ -25,7 +25,7 @@ from zraft.wire.script_lease import LeaseView
 from zraft.wire.voter_count import CUT_OFF
 
 _EARLIER_RUN = re.compile(r"the script of \S+ \(term \d+\) to end, ([\d.]+) s at most")
-"""Old data: up to 0.21, nodes and recordings have `LeaseView.free_in_ms` only as this text in `waits_for`."""
+"""Old data: up to 0.21, recordings have `LeaseView.free_in_ms` only as this text in `waits_for`."""
 _LONG_BACKOFF_MS = 10_000
 """If the next try is further away, the advice says how to end the wait."""
 _IN_FOREGROUND = "Run the program in the foreground"

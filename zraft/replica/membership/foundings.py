@@ -128,7 +128,7 @@ class Foundings:
                 if message.promised_by:
                     self._learn_of_cluster(now, has_lost_data=True)
                 return True
-            if message.disk_ids is None:  # They follow once this node has been silent. A leader of 0.21 sends none.
+            if message.disk_ids is None:  # They follow once this node has been silent.
                 return not message.promised_by
             if self._is_related(message.disk_ids):
                 return True
