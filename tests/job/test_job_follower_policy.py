@@ -6,12 +6,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
-from zraft.admin.observe import drift
 from zraft.cluster.run_directory import places_and_scripts
 from zraft.config import Config, load
-from zraft.config.effective import Report, Setting, report_of, with_present_defaults
+from zraft.config.effective import report_of
 from zraft.config.up_options import Additions, steps_of
 from zraft.hooks.programs import hook_settings
 from zraft.job import bundled, compare
@@ -81,31 +79,6 @@ def test_lines_of_the_sample_succeed_with_a_stale_pid_file_and_spare_another_pro
         assert other.poll() is None
     pid_file.write_text(str(other.pid))
     stop()
-
-
-def of_previous_release(config: Config) -> Report:
-    report = report_of(config)
-    defaults = {"hooks.follower.on_failure": Setting("retry"), "hooks.on_power_off_failure": Setting("wait")}
-    defaults |= {f"hooks.{event}.sigterm": Setting("all") for event in ("leader", "follower")}
-    if config.hooks.check is not None:
-        defaults["hooks.check.timeout_ms"] = Setting(1_000)
-    return replace(report, settings=report.settings | defaults)
-
-
-def test_same_file_is_the_same_job_in_the_previous_release(tmp_path):
-    config = configured(tmp_path, "leader: /start, follower: /stop, check: /check")
-    assert compare.warning({"a": report_of(config), "b": of_previous_release(config)}) == ""
-
-
-def test_node_of_the_previous_release_does_not_differ_from_its_file(tmp_path, monkeypatch):
-    config = configured(tmp_path, "leader: /start, follower: /stop, check: /check")
-    monkeypatch.setattr(drift, "local_reports", lambda *_: {"n1": of_previous_release(config)})
-    assert drift.file_warnings(config, {}) == {"n1": []}
-
-
-def test_report_without_a_file_keeps_its_values(tmp_path):
-    report = replace(of_previous_release(configured(tmp_path, "leader: /start, follower: /stop")), file="")
-    assert with_present_defaults(report) == report
 
 
 @pytest.mark.parametrize("hook", ["true", None])

@@ -21,13 +21,6 @@ SHARED_KEYS = tuple(key for key in OPTIONS if key.partition(".")[0] in SHARED_SE
 """The options that ``zraft init`` saves and ``zraft join`` copies."""
 MUST_AGREE = (*SHARED_KEYS, "cluster.name", "discovery.expect", "discovery.remove_after_ms")
 """If nodes differ in one of these, the cluster changes its behavior at a failover."""
-_CHANGED_DEFAULTS = {
-    "hooks.follower.on_failure": "block",
-    "hooks.on_power_off_failure": "block",
-    "hooks.check.timeout_ms": HookCheck(()).timeout_ms,
-    **{f"hooks.{event}.sigterm": "group" for event in PROGRAMS},
-}
-"""The present defaults of the keys for which a node of the previous release reports others."""
 _CHECKSUM_DIGITS = 5
 """Enough to notice an edit, and too few to identify a password."""
 
@@ -104,18 +97,6 @@ def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting
 def report_of(config: Config) -> Report:
     """Return what a node would report of these settings."""
     return Report(config.path, settings_of(config))
-
-
-def with_present_defaults(report: Report) -> Report:
-    """Return a node's report as this release reads the same file, so that an upgrade does not look like an edit."""
-    if not report.file:  # Then the origins do not tell which values are defaults.
-        return report
-    defaults = {
-        key: Setting(_CHANGED_DEFAULTS[key])
-        for key, each in report.settings.items()
-        if key in _CHANGED_DEFAULTS and each.origin == DEFAULT
-    }
-    return msgspec.structs.replace(report, settings=report.settings | defaults)
 
 
 def differences(before: Mapping[str, Setting], after: Mapping[str, Setting]) -> Iterator[tuple[str, Setting, Setting]]:

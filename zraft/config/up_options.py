@@ -27,7 +27,7 @@ DEFAULT_OF_UP = "default of zraft cluster up"
 _FIELDS = {flag.key: field for field, flag in FLAGS.items()}
 _SIGTERM = FLAGS["signal_to"].key
 _GIVEN_SIGTERM = "hooks.leader.signal_to"
-"""The key of ``--signal-to`` in `VARIABLE`. There, `_SIGTERM` is the default, as ``-- CMD`` wrote it up to 0.21."""
+"""The key of ``--signal-to`` in `VARIABLE`. A node of 0.22 ignores `_SIGTERM` there."""
 
 
 class Step(NamedTuple):
@@ -95,7 +95,7 @@ class Additions(NamedTuple):
     def of(cls, env: Mapping[str, str]) -> Additions:
         """Return the additions that an environment carries."""
         flags, *rest = json.loads(env.get(VARIABLE) or "[{}]")
-        steps = {key: Step.decoded(key, value) for key, value in flags.items() if key != _SIGTERM}
+        steps = {key: Step.decoded(key, value) for key, value in flags.items()}
         if _GIVEN_SIGTERM in steps:
             steps[_SIGTERM] = steps.pop(_GIVEN_SIGTERM)
         return cls(steps, *rest)

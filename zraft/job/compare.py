@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import asdict
 
 from zraft.config import HookCheck, HookProgram, Hooks
-from zraft.config.effective import Report, Setting, with_present_defaults
+from zraft.config.effective import Report, Setting
 from zraft.config.job.definition import Command, Job, ShellLine, settings_in
 from zraft.config.places import RUN_DIRECTORY
 from zraft.config.schema import PROGRAMS
@@ -127,7 +127,6 @@ class _Host(NamedTuple):
 
     @classmethod
     def of(cls, report: Report) -> _Host:
-        report = with_present_defaults(report)
         job = reported_job(report)
         # The other hooks have the job's general timeout, unless the reported values name their own.
         timeouts = {f"{event}.timeout_ms": job.timeout_ms for event in job.scripts if event not in ("leader", "check")}

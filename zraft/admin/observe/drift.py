@@ -13,7 +13,7 @@ import msgspec
 
 from zraft.client.transport.status import ask_all, is_removed
 from zraft.config import Config
-from zraft.config.effective import MUST_AGREE, Report, Setting, differences, settings_of, with_present_defaults
+from zraft.config.effective import MUST_AGREE, Report, Setting, differences, settings_of
 from zraft.config.loading import load_file_alone
 from zraft.config.members import with_members
 from zraft.config.up_options import DEFAULT_OF_UP
@@ -72,7 +72,7 @@ def file_warnings(
         except ConfigError as error:
             found[name] = [f"its file is invalid now: {error.mistakes[0]}"]
             continue
-        running = with_present_defaults(report).settings
+        running = report.settings
         # The options for which the command would print another value than the node runs with.
         misleading = {key for key, _, _ in differences(running, own) if key.startswith(f"{shown}.")}
         found[name] = []
