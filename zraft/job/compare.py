@@ -85,8 +85,8 @@ def reported_values(report: Report) -> Values:
     """Return `reported_job` as values by key, with the effective mode, and checksums in place of the variables."""
     job = reported_job(report)
     values = values_of(job)
-    # Collect the keys that are UNKNOWN if the report lacks them. A version that does not report a stop grace has none.
-    names = [name for name in Job.__struct_fields__ if name not in (*PROGRAMS, "stop_grace_ms")]
+    # Collect the keys that are UNKNOWN if the report lacks them.
+    names = [name for name in Job.__struct_fields__ if name not in PROGRAMS]
     for event, script in job.scripts.items():
         file = _setting(report, f"{event}.env_file")
         values[f"{event}.env"] = _setting(report, f"{event}.env").checksum or None

@@ -192,7 +192,7 @@ class JobEdit(msgspec.Struct, frozen=True):
         if new is None:
             return None
         new = self._placed("follower", new, job, leader)
-        # The default means ``block``. That word is not saved, since the previous release would refuse the file.
+        # The default means ``block``. Saving that word would make the same job look changed.
         on_failure = Hook().on_failure if self.on_follower_failure == "block" else self.on_follower_failure
         return replace(new, **_given(timeout_ms=_ms(self.follower_timeout_s), on_failure=on_failure))
 
