@@ -30,7 +30,7 @@ class Why(NamedTuple):
     reason: str = ""
     """A `TransferReason`. It is a plain string, since a later version may send one that this version does not know."""
     text: str = ""
-    """The reason in words, as it is sent and stored. `zraft.wire.transfer_words` has the sentence to show."""
+    """The reason in words, as logs and displays show it; see `zraft.wire.transfer_words`."""
     failure: str = ""
     """With ``JOB_FAILED``: how the job has failed, such as ``exit code 3``."""
 

@@ -26,7 +26,7 @@ from zraft.wire.requests import Batch, EntryView, OwnedSessionChange, Status
 from zraft.wire.script_exit import ExitReason, Result, result_of
 from zraft.wire.script_lease import Drain, LeaseChange, ScriptLease
 from zraft.wire.script_lease import read_entry as read_lease_entry
-from zraft.wire.transfer_words import classified, sentence_of
+from zraft.wire.transfer_words import reworded
 
 COMMANDS_SHOWN_MAX = 3
 """Number of commands of one batch that are written out."""
@@ -94,10 +94,10 @@ def line(note: Note) -> tuple[str, str]:
         data["votes"] = ", ".join(data["votes_for"])
     elif note.kind == "transfer":
         outcome = "target told to take over" if data["done"] else "aborted, target did not catch up in time"
-        why = sentence_of(data["why"])
+        why = data["why"].text
         data["outcome"] = f"{outcome} ({why})" if why else outcome
     elif note.kind == "told_to_stand":
-        why = sentence_of(classified(data["why"]))
+        why = reworded(data["why"]).text
         data["reason"] = f": {why}" if why else ""
     elif note.kind == "membership_change":
         data = {name: ", ".join(nodes) or "none" for name, nodes in data.items()}
@@ -118,7 +118,7 @@ def event(note: Note) -> Body | None:
             return CandidacyEvent(**fields)
         case "transfer" | "told_to_stand":
             fields.setdefault("done", True)
-            why = classified(fields.pop("why"))
+            why = reworded(fields.pop("why"))
             return TransferEvent(why=why.text, reason=str(why.reason), failure=why.failure, **fields)
         case "data_lost":
             return DataLostEvent(**fields)

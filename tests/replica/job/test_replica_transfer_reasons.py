@@ -9,7 +9,7 @@ from zraft.raft.transfer_reason import TransferReason, Why
 from zraft.replica import log_text
 from zraft.wire.event_types import TransferEvent
 from zraft.wire.fitness import Condition, with_condition
-from zraft.wire.transfer_words import BY_COMMAND, sentence_of
+from zraft.wire.transfer_words import BY_COMMAND, STOPPING
 
 
 def crash(node):
@@ -35,7 +35,7 @@ def test_both_nodes_record_and_log_the_reason(fault, reason, failure, sentence):
     successor = service.led(other_than="n1")
     for node in (service["n1"], successor):
         data = [event.data for event in node.events if event.kind == "transfer"][-1]
-        assert (data["reason"], data.get("failure", "")) == (reason, failure)
+        assert (data["reason"], data.get("failure", ""), data["why"]) == (reason, failure, sentence)
         assert any("take over" in line and sentence in line for _, line in node.lines)
 
 
@@ -52,7 +52,7 @@ def test_both_nodes_record_and_log_the_reason(fault, reason, failure, sentence):
 )
 def test_condition_gives_the_reason(condition, reason, sentence):
     why = with_condition(Policy(), condition).why
-    assert (why.reason, sentence_of(why)) == (reason, sentence)
+    assert (why.reason, why.text) == (reason, sentence)
 
 
 @pytest.mark.parametrize(
@@ -67,10 +67,24 @@ def test_condition_gives_the_reason(condition, reason, sentence):
         ("disk has stalled", "unfit", "disk has stalled"),
     ],
 )
-def test_text_from_a_leader_of_the_previous_release_is_classified(text, reason, sentence):
-    note = Note("told_to_stand", {"leader": "n1", "why": Why(text=text)})
-    assert log_text.event(note).reason == reason
+def test_text_of_an_old_event_file_is_classified(text, reason, sentence):
+    cause = TransferEvent(done=True, why=text).cause
+    assert (cause.reason, cause.text) == (reason, sentence)
+
+
+@pytest.mark.parametrize(
+    ("why", "sentence"),
+    [
+        (Why("job_failed", "leader script failed (signal 9)", "signal 9"), "the job failed (signal 9)"),
+        (Why("declines", "unable to run its scripts"), "it cannot run the job"),
+        (Why("no_job", "it has no leader script"), "it has no job"),
+    ],
+)
+def test_words_of_the_previous_release_are_shown_as_those_of_today(why: Why, sentence: str) -> None:
+    note = Note("told_to_stand", {"leader": "n1", "why": why})
     assert log_text.line(note) == ("INFO", f"told by n1 to take over: {sentence}")
+    assert log_text.event(note).why == sentence
+    assert TransferEvent(done=True, why=why.text, reason=why.reason, failure=why.failure).cause.text == sentence
 
 
 def test_text_is_not_parsed_beside_a_reason():
@@ -78,11 +92,8 @@ def test_text_is_not_parsed_beside_a_reason():
     assert event.cause.reason == TransferReason.UNFIT
 
 
-@pytest.mark.parametrize(
-    ("why", "ends_backoff"),
-    [(BY_COMMAND, True), (Why(text="transferred by command"), True), (Why(text="stopping"), False)],
-)
-def test_transfer_by_command_ends_the_backoff_also_from_the_previous_release(why, ends_backoff):
+@pytest.mark.parametrize(("why", "ends_backoff"), [(BY_COMMAND, True), (STOPPING, False)])
+def test_only_a_transfer_by_command_ends_the_backoff(why, ends_backoff):
     service = Service(1)
     service.served_by("n1")
     node = service["n1"]

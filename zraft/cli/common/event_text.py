@@ -34,7 +34,6 @@ from zraft.wire.event_types import (
 from zraft.wire.events import Event, as_json
 from zraft.wire.script_exit import ExitReason
 from zraft.wire.script_lease import kind_word
-from zraft.wire.transfer_words import sentence_of
 
 _NOT_SHOWN = frozenset(("status", "heartbeat"))
 """Kinds too frequent to print as text: a status each second, and up to hundreds of heartbeats."""
@@ -204,7 +203,7 @@ def _transfer(transfer: TransferEvent) -> str:
         text = f"told {transfer.target} to take over"
     else:
         text = f"aborted, since {transfer.target} did not catch up in time"
-    why = f"; reason: {sentence_of(transfer.cause)}" if transfer.why else ""
+    why = f"; reason: {transfer.cause.text}" if transfer.why else ""
     return text + why + _failed_check(transfer)
 
 

@@ -36,7 +36,7 @@ from zraft.wire.event_types import (
 from zraft.wire.events import Event
 from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 from zraft.wire.script_lease import StopCause
-from zraft.wire.transfer_words import job_failed, sentence_of
+from zraft.wire.transfer_words import job_failed
 
 PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process", "job"]
 """The kinds of events from which `leader_periods` learns."""
@@ -198,7 +198,7 @@ def _completes_stop(run: HookEvent) -> bool:
 
 def _transfer_clue(event: Event, transfer: TransferEvent) -> _Clue:
     why = transfer.cause
-    return _Clue("gave up", event.wall_ms, sentence_of(why), ending_of_transfer(why.reason), why)
+    return _Clue("gave up", event.wall_ms, why.text, ending_of_transfer(why.reason), why)
 
 
 def _own_clue(each: Decoded) -> _Clue | None:
@@ -308,7 +308,7 @@ def _gave_up(clues: Iterable[_Clue], newest: Mapping[str, _Clue], following: _Wo
     # `DECLINES` says only that the leader could not run the job. The hook's own failure says more.
     script = newest.get("script", _Clue("", 0, ""))
     if told.why.reason == TransferReason.DECLINES and script.why.failure:
-        return told._replace(text=sentence_of(script.why), why=script.why)
+        return told._replace(text=script.why.text, why=script.why)
     if told.why.reason != TransferReason.STOPPING:
         return told._replace(text=told.text or _BY_CAUSE[Cause.TRANSFER])
     # The leader has handed over because its node was stopping. The supervisor's record of the exit, if any, says why.
