@@ -127,7 +127,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'FAILING: {{ with printf "zraft_service_failing{job=%q} == 1" $labels.job | query }}{{ . | first | label "reason" }}{{ end }} zraft status says what to do.'
+          summary: 'FAILING: {{ with printf "zraft_service_failing{job=%q} == 1" $labels.job | query }}{{ . | first | label "reason" }}{{ end }}. zraft status says what to do.'
 
       - alert: ZraftServiceNotReady
         expr: max by (job) (zraft_service_degraded) == 1

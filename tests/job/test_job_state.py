@@ -14,10 +14,10 @@ from zraft.cli.job.status import OBSTACLES, TAKEOVER_WORDS, Report, as_keys, as_
 from zraft.client.observe.ready_wait import awaited_run
 from zraft.gateway.metrics import Reading, text_of
 from zraft.gateway.ui.scene import script_state
+from zraft.job.state.cause_words import CAUSE_WORDS
 from zraft.job.state.job_state import Cause, Phase, job_state
 from zraft.job.state.standbys import Takeover, standbys_of
 from zraft.monitor.model import MonitorModel
-from zraft.monitor.node_row import CAUSE_WORDS
 from zraft.monitor.timeline import happenings
 from zraft.wire.events import Event
 from zraft.wire.requests import JobStopRequest

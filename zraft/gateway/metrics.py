@@ -32,8 +32,8 @@ from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend, Statuses
 from zraft.gateway.shared import Shared
 from zraft.gateway.tls import Tls
+from zraft.job.state.cause_words import reason_of
 from zraft.job.state.job_state import Cause, Severity, job_among
-from zraft.job.state.metric_reasons import reason_of
 from zraft.job.state.standbys import conditions_of, troubles_of
 from zraft.raft.types import Role
 from zraft.wire.comparison import Difference

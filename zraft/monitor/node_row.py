@@ -15,6 +15,7 @@ from typing import NamedTuple
 from zraft.admin.observe.roles import role_word
 from zraft.admin.observe.verdict import ProcessState, brief
 from zraft.discovery.hostnames import hosts_of, with_hosts
+from zraft.job.state.cause_words import reason_of
 from zraft.job.state.finishing import progress_text
 from zraft.job.state.job_state import Cause, JobState, Phase, Severity, job_among
 from zraft.job.state.runs import Run, run_of
@@ -31,35 +32,6 @@ _FAILED_FOR_MS = 300_000
 """How long a failure of the job is shown beside a node that no longer leads."""
 _INJECTED = "fault: "
 """Begins the warning of a node about a link that fault injection has cut."""
-CAUSE_WORDS = {
-    Cause.STOPPED: "job is stopped",
-    Cause.RUN_FAILED: "job failed on {node}",
-    Cause.ADDRESS_CONTESTED: "another host has the floating IP too",
-    Cause.LINK_DOWN: "cannot hold the floating IP",
-    Cause.ADDRESS_MISSING: "the floating IP is missing",
-    Cause.CHECK_FAILS: "health check fails",
-    Cause.CHECK_NOT_RECOVERED: "health check has not passed yet",
-    Cause.SILENT_IN_PAUSE: "hooks are paused; {node} is unreachable",
-    Cause.FAILED_IN_PAUSE: "hooks are paused; job failed on {node}",
-    Cause.ENDED_IN_PAUSE: "hooks are paused; job ended on {node}",
-    Cause.NO_FIT_NODE: "no node can run the job",
-    Cause.CRASH_LOOP: "job is in a crash loop",
-    Cause.CLEANUP_STUCK: "follower hook keeps failing on {node}",
-    Cause.FINISHING: "job is finishing on {node}",
-    Cause.NO_LEADER: "job is not running",
-    Cause.LEADER_LACKS_JOB: "has no job",
-    Cause.LEADER_LACKS_ADDRESS: "lacks a floating IP",
-    Cause.DAEMON_LOOP: "job keeps leaving processes",
-    Cause.SLOW_START: "job is not ready: {why}",
-    Cause.UNBOUNDED_LEASE: "waiting for {waits_for}",
-    Cause.SLOW_HANDOVER: "waiting for {waits_for}",
-    Cause.LOST_PROCESSES: "job lost its processes",
-    Cause.UNWATCHED_DAEMON: "job is in the background",
-    Cause.NO_STANDBY: "job has no standby",
-    Cause.TAKEOVER_BLOCKED: "job is blocked: follower hook failed on {node}",
-    Cause.POWER_OFF_FAILED: "job is blocked: power-off of {node} failed",
-}
-"""What the leader's row says of each fault of the job."""
 
 
 class NodeRow(NamedTuple):
@@ -265,11 +237,11 @@ def _fault_text(job: JobState, own: Run | None) -> str:
     if job.cause is Cause.RUN_FAILED and own is not None and own.node in job.fault.others:  # It failed here too.
         retry_ms = own.told.retry_ms
         return "job failed" if retry_ms is None else f"job failed; retry in {spoken(retry_ms / 1_000)}"
-    return CAUSE_WORDS[job.fault.cause].format(
-        node=job.fault.node,
-        why="" if job.run is None else job.run.why_not_ready,
-        waits_for=job.facts.lease.waits_for or "the job to start",
-    )
+    if job.cause in (Cause.UNBOUNDED_LEASE, Cause.SLOW_HANDOVER):
+        return f"waiting for {job.facts.lease.waits_for or 'the job to start'}"
+    if job.cause is Cause.SLOW_START and job.run is not None:
+        return f"{reason_of(job)}: {job.run.why_not_ready}"
+    return reason_of(job).removeprefix("the leader ")  # The row names the leader already.
 
 
 def _about(status: Status, cluster: Cluster) -> str:

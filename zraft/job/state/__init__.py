@@ -14,6 +14,6 @@ These put them into words:
 * `finishing`: a planned stop, during which the job finishes its work.
 * `holder_words`: the wait for the job's last node.
 * `command_words`: the job's command.
-* `metric_reasons`: the labels of the job's metrics.
+* `cause_words`: the job's fault in a few words, for the monitor and for metrics.
 * `sentences`: joins clauses, statements and names.
 """

@@ -32,7 +32,7 @@ _IN_FOREGROUND = "Run the program in the foreground"
 
 
 class Words(NamedTuple):
-    """What is wrong with the job, and what to do. The labels of metrics are in `metric_reasons`."""
+    """What is wrong with the job, and what to do. The labels of metrics are in `cause_words`."""
 
     text: str
     """A clause that never begins with the name of a node, so that it can be capitalized."""
