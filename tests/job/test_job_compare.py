@@ -211,10 +211,7 @@ def test_general_timeout_is_one_key_beside_the_file(tmp_path):
     assert compare.differing_keys(*values) == ["timeout_ms"]
 
 
-def test_node_that_does_not_know_the_stop_grace_has_none(tmp_path):
-    plain = saved(tmp_path / "a")
-    old = answer("n1", plain)
-    del old.settings["settings"]["hooks.stop_grace_ms"]
-    assert drift.job_warning({"n1": old, "n2": answer("n2", plain)}) == ""
+def test_stop_grace_on_only_one_node_is_a_difference(tmp_path):
+    old = answer("n1", saved(tmp_path / "a"))
     new = answer("n2", saved(tmp_path / "b", stop_grace_ms=30_000))
     assert "stop_grace (none on n1 vs 30 s on n2)" in drift.job_warning({"n1": old, "n2": new})

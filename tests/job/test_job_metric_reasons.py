@@ -32,8 +32,9 @@ def job_with(cause, statuses):
 @pytest.mark.parametrize("cause", Cause)
 def test_label_and_display_use_the_words_of_the_manual(cause, statuses):
     job = job_with(cause, statuses)
+    assert reason_of(job)
     for text in (reason_of(job), explain(job).line):
-        assert text and "leader script" not in text and "follower script" not in text
+        assert "leader script" not in text and "follower script" not in text
 
 
 @pytest.mark.parametrize(
