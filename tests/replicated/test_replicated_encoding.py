@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import PurePosixPath
 from typing import Annotated
@@ -75,13 +75,15 @@ def test_declared_exception_keeps_its_annotated_values():
     ("method", "value", "codec"),
     [
         ("open_at", datetime(2030, 1, 1, tzinfo=ZoneInfo("Europe/Berlin")), EXACT),
+        ("open_at", datetime(2030, 1, 1, tzinfo=UTC), EXACT),
         ("store_in", PurePosixPath("a/b"), GRAPHS),
         ("link_to", AnyUrl("https://example.com/"), URLS),
     ],
 )
-def test_call_without_a_legacy_form_names_the_codec_that_it_needs(method, value, codec):
+def test_exact_call_has_no_legacy_form_and_names_the_codec_that_it_needs(method, value, codec):
     request = interface_of(Shop).methods[method].encode((value,), {})
     assert decode_request(request).uses == (codec,)
+    assert msgspec.msgpack.decode(decode_request(request).arguments) == {}
 
 
 def test_json_array_fills_the_fields_of_a_struct_after_its_tag():

@@ -71,6 +71,10 @@ class Upgrading(Changing):
         self.upgraded.update(ids)
         self.change(Diary, *ids)
 
+    def note_as_old_client(self, *, is_local: bool) -> None:
+        """Note nine o'clock in the legacy codec, which cannot send its zone."""
+        self.raw(encode(("note", {"when": NINE.astimezone(UTC), "is_local": is_local})))
+
     def take_snapshots(self) -> None:
         wanted = self.led().machines.index
         while any(n.replica.raft.snapshots.newest is None or newest(n) <= wanted for n in self.running):
@@ -97,7 +101,7 @@ def diverged() -> Upgrading:
     cluster = Upgrading()
     cluster.upgrade("n1")
     cluster.lead("n1")
-    cluster.do(Diary, "note", NINE.astimezone(UTC), is_local=True)
+    cluster.note_as_old_client(is_local=True)
     cluster.take_snapshots()
     cluster.upgrade("n2")
     assert [each.times[0].tzinfo for each in cluster.states()] == [BERLIN, UTC, BERLIN]
@@ -118,7 +122,7 @@ def test_replay_from_a_legacy_snapshot_ends_with_the_agreed_state_and_no_alarm()
     cluster = Upgrading()
     cluster.upgrade("n1", "n2")
     cluster["n3"].kill()
-    cluster.do(Diary, "note", NINE.astimezone(UTC), is_local=True)
+    cluster.note_as_old_client(is_local=True)
     cluster.take_snapshots()
     for node in cluster.running:
         node.replica._parts.compaction.is_due = lambda: False
@@ -136,7 +140,7 @@ def test_replay_from_a_legacy_snapshot_ends_with_the_agreed_state_and_no_alarm()
 @pytest.mark.parametrize("count", [1, 3])
 def test_upgrade_changes_nothing_on_which_nodes_agree(count: int) -> None:
     cluster = Upgrading(count, snapshot_bytes=1 << 30)
-    cluster.do(Diary, "note", NINE.astimezone(UTC))
+    cluster.note_as_old_client(is_local=False)
     cluster.do(Diary, "keep", "record")
     cluster.run(500)
     before = [picture(each) for each in cluster.states()]
@@ -214,10 +218,9 @@ def test_state_that_is_refused_now_is_named_and_a_command_fixes_it() -> None:
     assert "not upgraded" not in " ".join(cluster.warnings())
 
 
-def test_new_client_is_refused_only_what_the_legacy_codec_would_change() -> None:
+def test_only_plain_arguments_are_taken_until_the_exact_codec_is_enabled() -> None:
     cluster = diverged()
-    assert cluster.do(Diary, "note", NINE.astimezone(UTC)) == 2
-    assert cluster.do(Diary, "echo", [1, "a"], Note("a")) == [1, "a"]
+    assert cluster.do(Diary, "echo", "a") == "a"
     for arguments in (("note", NINE), ("echo", (1, 2))):
         with pytest.raises(
             InvalidRequest, match="zraft 0.11 .* not enabled: it is missing on n3; restart with the new class there"
@@ -225,6 +228,16 @@ def test_new_client_is_refused_only_what_the_legacy_codec_would_change() -> None
             cluster.do(Diary, *arguments)
     cluster.upgrade("n3")
     assert cluster.do(Diary, "echo", (1, 2)) == (1, 2)
+
+
+def test_first_call_after_a_full_stop_waits_for_the_exact_codec() -> None:
+    cluster = Upgrading()
+    cluster.note_as_old_client(is_local=False)
+    cluster.upgraded.update(cluster.ids)
+    for id in cluster.ids:
+        cluster.restart(id, Diary)
+    assert cluster.do(Diary, "note", NINE) == 2
+    assert picture(machine(cluster.led()).state.times[1]) == picture(NINE)
 
 
 def test_released_client_is_answered_in_its_own_codec() -> None:

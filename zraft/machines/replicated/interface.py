@@ -1,9 +1,8 @@
 """The methods of a `Replicated` class, and how their arguments are encoded; `answers` encodes the results.
 
-A `Request` names its codec, and is decoded, replayed and answered in it. Older nodes read only its first three fields.
-So a client needs no negotiation: it writes the arguments in the `legacy` codec where that keeps them, and adds the
-`Exact` ones where it might not. If the legacy codec would change them, the client omits the legacy form, and an older
-cluster refuses the call.
+A `Request` names its codec, and is decoded, replayed and answered in it. A client writes the arguments in the `legacy`
+codec if they are so plain that it keeps them, since that is faster. Otherwise it sends the `Exact` ones. Old data: logs
+also have requests with both forms.
 
 Terms:
 
@@ -30,7 +29,6 @@ from zraft.machines.replicated.answers import Errors, Form, Raised, decode_graph
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.checks import check
 from zraft.machines.replicated.codec import checked
-from zraft.machines.replicated.codec.compare import Comparer
 from zraft.machines.replicated.codec.convert import Converter, Misfit
 from zraft.machines.replicated.codec.doubts import CACHE
 from zraft.machines.replicated.codec.reader import read
@@ -58,8 +56,6 @@ _OBJECT_COST = 30
 """How many values a container or record adds to that size."""
 _ARGUMENT_RULES = Rules(names_members=True)
 _PLAIN_FORM = int(Form.PLAIN)
-_NO_LEGACY_ARGUMENTS = {EXACT: None}
-"""Sent in place of arguments that the legacy codec would change. An older node refuses this argument, and names it."""
 
 
 class Exact(msgspec.Struct, array_like=True, gc=False):
@@ -78,7 +74,7 @@ class Request(msgspec.Struct, array_like=True, gc=False):
 
     method: str
     arguments: msgspec.Raw
-    """The arguments by name, in the legacy codec. An argument that the caller has not given is left out."""
+    """The arguments that the caller has given, by name, in the legacy codec; empty if `exact` has them."""
     uses: tuple[str, ...] = ()
     """The optional arguments, optional fields and subclasses in the call, which an older class would overlook."""
     codec: int = LEGACY_CODEC
@@ -180,12 +176,7 @@ class Method:
         return self._encode_any(asdict(given))
 
     def _encode_any(self, given: dict[str, Any]) -> bytes:
-        """Return the request for arguments of any type: in the legacy codec, the exact codec, or both.
-
-        1. Convert the arguments to their annotated types. If plain MessagePack keeps them all, send only that.
-        2. Otherwise write them in the exact codec.
-        3. Add the legacy form if it comes back the same, so that an older cluster can take the call too.
-        """
+        """Return the request for arguments of any type: in plain MessagePack if that keeps them, else as `Exact`."""
         converter = Converter()
         values = self._converted(given, converter)
         if converter.is_simple and self._fits_msgspec and (data := _legacy_bytes(values)) is not None:
@@ -201,21 +192,17 @@ class Method:
                 raise self._wrong(
                     f"{name} is nested more than {NESTING_MAX:,} deep; use a flat list, or a chain of records"
                 )
-        needs_current = writer.needs_current or not self._fits_msgspec
         uses, further = self._uses(values, writer.records)
-        data = None if needs_current else self._same_in_legacy(values)
         # The paths of iterators and functions, which may not come back the same.
         doubts = [path for path, what in writer.doubts.items() if what != CACHE] if writer.doubts else []
         exact = list(values), table, _arguments_of(writer.flattened), _arguments_of(doubts)  # The fields of `Exact`.
-        if data is None:  # There is no legacy form, so the cluster must have enabled the codec that the call needs.
-            if writer.has_urls:
-                needed_codec = URLS
-            elif needs_current:
-                needed_codec = GRAPHS
-            else:
-                needed_codec = EXACT
-            uses = [needed_codec, *uses]
-        return encode((self.name, data or _NO_LEGACY_ARGUMENTS, uses, EXACT_CODEC, exact, False, further))
+        if writer.has_urls:
+            needed_codec = URLS
+        elif writer.needs_current or not self._fits_msgspec:
+            needed_codec = GRAPHS
+        else:
+            needed_codec = EXACT
+        return encode((self.name, {}, [needed_codec, *uses], EXACT_CODEC, exact, False, further))
 
     def _converted(self, given: dict[str, Any], converter: Converter) -> dict[str, Any]:
         """Return the given arguments, converted to their annotated types; raises `WrongArgument`."""
@@ -226,19 +213,6 @@ class Method:
             return {name: converter.convert(value, self._shapes[name], name) for name, value in values.items()}
         except Misfit as error:
             raise self._wrong(str(error)) from error.__cause__
-
-    def _same_in_legacy(self, values: dict[str, Any]) -> msgspec.Raw | None:
-        """Return the arguments in the legacy codec; None if they would not come back the same."""
-        data = _legacy_bytes(values)
-        try:
-            copies = {} if data is None else asdict(self._decode_arguments(data))
-            pairs = [(name, value, copies.get(name, UNSET)) for name, value in values.items()]
-            differing = Comparer(takes_flattened=True, is_tree=True).compare(pairs)
-            return None if differing else data
-        except MemoryError:
-            raise
-        except Exception:  # noqa: BLE001 - a difference, or any error of a __post_init__ that runs a second time
-            return None
 
     def _uses(
         self, values: dict[str, Any], records: Iterable[tuple[Record, Sequence[Any], Any]]
