@@ -4,7 +4,7 @@
     pip install pysyncobj
     scripts/bench/bench_class.py                  # one blocking caller; 256 and 5,000 calls in flight
     scripts/bench/bench_class.py --rounds 5 256
-    scripts/bench/bench_class.py --against 333c29ca 256   # beside an earlier commit, with the CPU time of snapshots
+    scripts/bench/bench_class.py --against e55372c7 256   # beside an earlier commit, with the CPU time of snapshots
 
 zraft has its default settings: it syncs each call to the disks of a majority, and the caller is a process of its own.
 PySyncObj ticks and sends every 2 ms (by default every 50 and 100 ms), and is called inside its leader. It is measured
@@ -39,11 +39,7 @@ from bench_clusters import free_ports, run
 from bench_snapshots import STATES, snapshot_ms
 
 import zraft
-
-try:
-    from zraft.admin.load import Speed, median
-except ImportError:  # With --against, this file runs with the previous release.
-    from zraft.client.admin.load import Speed, median
+from zraft.admin.load import Speed, median
 
 NODES = 3
 KEYS = [f"key{number}" for number in range(1_000)]

@@ -23,10 +23,12 @@ import typer.main
 
 from tests.compatibility.display_streams import Stream, streams
 from zraft import config
+from zraft.admin.job import output as job_output
 from zraft.cli import commands
 from zraft.cli.common.event_text import event_as_text
 from zraft.cli.common.recording import Recorder
 from zraft.cli.monitor.layout import Look, frame
+from zraft.client.observe import event_log
 from zraft.client.transport import status
 from zraft.errors import ZraftError
 from zraft.gateway.ui.scene import Picture
@@ -35,14 +37,6 @@ from zraft.monitor.feed import Arrival
 from zraft.monitor.model import MonitorModel
 from zraft.wire.events import Event, as_json
 from zraft.wire.requests import Outcome, RecentEvents, Reply
-
-try:
-    from zraft.admin.job import output as job_output
-    from zraft.client.observe import event_log
-except ImportError:  # The previous release.
-    from zraft.client.job import output as job_output
-
-    from zraft.client.observe import eventlog as event_log
 
 Outputs = Iterator[tuple[str, list[str]]]
 """The name of each display, and its lines."""

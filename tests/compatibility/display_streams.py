@@ -23,7 +23,6 @@ from tests.replica.virtual_environment import Clock
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.previous_runs import ORPHAN
 from zraft.hooks.programs import Program
-from zraft.hooks.running import echo as echo_lines
 from zraft.hooks.running.guard_reports import decode
 from zraft.monitor.feed import Arrival
 from zraft.node.hooks import Scripts
@@ -178,11 +177,10 @@ def _ended(mode: str, end: _Exit, directory: Path, late: Iterable[Report] = ()) 
     (directory / ORPHAN).write_text("\n".join(lines))
     trial = _Trial(mode, end, directory)
     echo = io.BytesIO()
-    form = echo_lines.Form.TYPED if hasattr(echo_lines, "Form") else None  # Only 0.21 has two forms.
     logger.remove()
     logger.add(lambda message: trial.logged.append(f"{message.record['extra']} {message}"), format="{level} {message}")
     with ExitStack() as stack:
-        stack.enter_context(mock.patch.object(log_sinks, "_live", SimpleNamespace(echo=echo, echo_form=form)))
+        stack.enter_context(mock.patch.object(log_sinks, "_live", SimpleNamespace(echo=echo)))
         stack.enter_context(mock.patch.object(virtual_cluster, "Publisher", trial.publisher))
         stack.enter_context(mock.patch.object(Clock, "wall_ms", lambda _: trial.wall_ms()))
         trial.run()

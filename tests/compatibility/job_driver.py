@@ -25,6 +25,7 @@ import typer.main
 import yaml
 
 from zraft import config
+from zraft.admin.tokens import Token
 from zraft.cli import commands
 from zraft.client.transport import status
 from zraft.cluster import joining, launch
@@ -35,11 +36,6 @@ from zraft.keys import as_bytes, as_text, pair_of
 from zraft.raft.types import Endpoints
 from zraft.system import neighbours
 from zraft.wire.requests import Member, Members, Welcome
-
-try:
-    from zraft.admin.tokens import Token
-except ImportError:  # The previous release.
-    from zraft.client.admin.tokens import Token
 
 _KEY = pair_of(as_text(bytes(range(32))))
 _CONTEXT = RunContext(

@@ -1,7 +1,6 @@
 """Joined hosts, listed nodes, and replicas that are found by a name are upgraded from the latest release one by one, and no call fails."""
 
 import json
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -14,10 +13,8 @@ from tests.discovery.conftest import name  # noqa: F401 - a fixture
 from tests.node.node_rig import NodeRig
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.cluster_rig import temporary_cluster
-from tests.support.example import shipped_text
 from tests.support.executables import write_program
-from tests.support.manual import PAGE_OF
-from tests.support.ports import free_port, free_ports_in_a_row
+from tests.support.ports import free_ports_in_a_row
 from zraft import Client
 from zraft.config.secret import write_secret
 from zraft.keys import new_pair
@@ -168,14 +165,10 @@ def test_cluster_of_replicas_is_upgraded(name, monkeypatch) -> None:  # noqa: F8
     assert not [alarm for alarm in ("several processes", "does not lead", "another cluster") if alarm in logs]
 
 
-def test_cluster_on_plain_tcp_is_upgraded_by_the_step_of_the_manual() -> None:
-    """The old release runs with the variable too. A node that lacks it is refused, and the others keep serving."""
-    step = dict(re.findall(r"set `(ZRAFT_\w+)=(\w+)` before you install", PAGE_OF["upgrading"].read_text()))
+def test_cluster_of_listed_nodes_on_plain_tcp_is_upgraded() -> None:
     with temporary_cluster("zp") as commands:
-        old = old_code(commands.place) | step
+        old = old_code(commands.place)
         rig = NodeRig(commands.place, "tcp")
-        del rig.document["security"]
-        rig.write()
         commands.environment["ZRAFT_CONFIG"] = str(rig.file)
         try:
             for node in rig.ids:
@@ -186,10 +179,8 @@ def test_cluster_on_plain_tcp_is_upgraded_by_the_step_of_the_manual() -> None:
                 writer.goes_on()
                 rig.nodes[node].process.terminate()
                 assert rig.nodes[node].ended() == 0
-                assert rig.start(node).ended() == 2
-                assert "tcp needs a secret" in rig.nodes[node].said()[-1]
                 writer.goes_on()
-                rig.start(node, **step)
+                rig.start(node)
                 assert await_three_voters(rig.file) == {*rig.ids}
                 eventually("the verdict is OK", lambda: commands.run("status", "--strict", code=None).returncode == 0)
                 commands.run("kv", "put", "upgraded", node, **old)
@@ -198,27 +189,3 @@ def test_cluster_on_plain_tcp_is_upgraded_by_the_step_of_the_manual() -> None:
             assert commands.run("verify").stdout.startswith("all 3 nodes agree")
         finally:
             rig.destroy()
-
-
-def test_data_of_the_old_sample_opens_under_the_new_one() -> None:
-    """One member was added again, so the log has its tcp endpoints."""
-    with temporary_cluster("zp") as cluster:
-        cluster.environment |= old_code(cluster.place)
-        cluster.file = cluster.place / "code/config/cluster.yaml"
-        cluster.environment["ZRAFT_CONFIG"] = str(cluster.file)
-        text, count = re.subn(r"(?<=tcp://127\.0\.0\.1:)\d+", lambda _: str(free_port()), cluster.file.read_text())
-        assert count == 15
-        cluster.file.write_text(text)
-        start = f"cluster up --config {cluster.file} --detach"
-        for command in (start, "kv put a 1", "member remove n5 --yes", "member add n5", "kv put b 2"):
-            cluster.run(*command.split())
-        eventually("n5 votes", lambda: cluster.run("member", "list").stdout.count(" voter ") == 5)
-        cluster.run("cluster", "down")
-
-        cluster.environment |= NEW
-        cluster.file.write_text(shipped_text())
-        cluster.run(*start.split())
-        eventually("the verdict is OK", lambda: cluster.run("status", "--strict", code=None).returncode == 0)
-        assert [cluster.run("kv", "get", key).stdout.strip() for key in "ab"] == ["1", "2"]
-        members = cluster.run("member", "list", "--json").stdout
-        assert "tcp://" not in members and len(json.loads(members)["members"]) == 5
