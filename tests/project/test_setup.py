@@ -5,6 +5,7 @@ pypa/pipenv#1918 and Strong-AI-Lab/Von#9.
 """
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -37,6 +38,8 @@ subprocess.run([os.path.join(place, "bin/python"), "-c", {ENSUREPIP!r}], check=T
 """
 """``python -m venv`` finds this in the project. It makes a real environment, with the stand-in in place of pip."""
 MODULES = ("cli/cluster.py", "cli/gateway.py", "gateway/server.py", "node/server.py")
+OLD_PYTHON = '[ "$1" = -V ] && echo Python 3.9.6'
+NEW_PYTHON = f'echo "${{0##*/}}" >> asked; exec {shlex.quote(sys.executable)} "$@"'
 
 
 class Project:
@@ -80,11 +83,50 @@ def project(tmp_path: Path) -> Project:
     return Project(path)
 
 
+def path_with(project: Project, pythons: dict[str, str]) -> str:
+    """Return a ``PATH`` that has only these scripts as its Pythons, and the other programs that the setup needs."""
+    (place := project.path / "bin").mkdir()
+    for name in ("cat", "cksum", "dirname", "grep"):
+        (place / name).symlink_to(shutil.which(name))
+    for name, script in pythons.items():
+        write_script(place / name, script)
+    return str(place)
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize(
+    ("pythons", "taken"),
+    [
+        ({"python3": NEW_PYTHON, "python3.15": NEW_PYTHON}, "python3"),
+        ({"python3": OLD_PYTHON, "python3.15": NEW_PYTHON}, "python3.15"),
+        ({"python3.15": NEW_PYTHON}, "python3.15"),
+    ],
+    ids=["new python3", "old python3", "no python3"],
+)
+def test_first_python_that_is_new_enough_makes_the_environment(project: Project, pythons, taken) -> None:
+    project.set_up(PYTHON="", PATH=path_with(project, pythons))
+    assert {*(project.path / "asked").read_text().split()} == {taken}
+    assert project.imported_file() == project.path / "zraft/__init__.py"
+
+
+def test_setup_without_a_new_python_says_how_to_get_one(project: Project) -> None:
+    project.set_up(code=2, PYTHON="", PATH=path_with(project, {"python3": OLD_PYTHON}))
+    assert "python3 says: Python 3.9.6" in project.said and "python3.15 is not installed" in project.said
+    assert "uv python install 3.15" in project.said
+    assert not (project.path / ".venv").exists()
+
+
 def test_old_python_is_named_and_makes_no_environment(project: Project) -> None:
-    old = write_script(project.path / "python3", '[ "$1" = -V ] && echo Python 3.9.6')
-    project.set_up(code=2, PYTHON=str(old))
+    """No other Python takes the place of the one that the user has asked for."""
+    project.set_up(code=2, PYTHON="mine", PATH=path_with(project, {"mine": OLD_PYTHON, "python3.15": NEW_PYTHON}))
     assert "3.15" in project.said and "3.9.6" in project.said
     assert not (project.path / ".venv").exists()
+
+
+def test_python_without_venv_is_told_the_package_of_its_own_version(project: Project) -> None:
+    (project.path / "venv.py").write_text("raise SystemExit(1)")
+    project.set_up(code=2)
+    assert f"install python3.{sys.version_info.minor}-venv" in project.said
 
 
 @pytest.mark.processes
