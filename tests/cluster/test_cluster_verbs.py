@@ -10,7 +10,7 @@ from tests.support.awaiting import alive, eventually
 from tests.support.cluster_rig import Cluster
 from tests.support.sandbox import ZRAFT
 from zraft.config import load
-from zraft.supervisor.process_log import ProcessLogReader
+from zraft.supervisor.process_log import recorded_events
 
 pytestmark = pytest.mark.processes
 
@@ -127,9 +127,7 @@ def test_restart_starts_new_process(shared: Cluster):
     whole(shared)
     events = [each for each in json.loads(shared.run("events", "--json").stdout) if each["kind"] == "stopping"]
     assert events[-1]["data"] == {"reason": "SIGTERM", "planned": True}
-    ends = [
-        each for each in ProcessLogReader(load(shared.directory / "cluster.yaml", env={})).past() if each.node == "n2"
-    ]
+    ends = [each for each in recorded_events(load(shared.directory / "cluster.yaml", env={})) if each.node == "n2"]
     assert ends[-2].data["planned"] and "planned" not in ends[-1].data
 
 

@@ -4,6 +4,7 @@ import json
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -245,7 +246,8 @@ def test_script_log_has_only_the_output_of_the_users_scripts(is_json):
         for each in messages
     ]
     Path("n1.log").write_text("\n".join([*lines, '{"cut off\n']))
-    assert recorded([ScriptLog("n1", Path("n1.log"))], 2) == [(time[:-1], "n1", "  a | b")]
+    with closing(ScriptLog("n1", Path("n1.log"))) as log:
+        assert recorded([log], 2) == [(time[:-1], "n1", "  a | b")]
 
 
 def test_quiet_supervisor_prints_the_last_words_of_a_job():

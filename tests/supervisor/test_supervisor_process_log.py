@@ -11,7 +11,7 @@ from zraft.client.observe.event_log import Past, completed
 from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
 from zraft.supervisor import process_log
-from zraft.supervisor.process_log import LOST, ProcessLog, ProcessLogReader
+from zraft.supervisor.process_log import LOST, ProcessLog, ProcessLogReader, recorded_events
 from zraft.wire.events import Event, as_json
 
 FILE = """
@@ -29,9 +29,7 @@ def settings(tmp_path: Path) -> Config:
 
 
 def told(settings: Config) -> list[tuple[str, str, str]]:
-    return [
-        (event.node, event.data["what"], event.data.get("reason", "")) for event in ProcessLogReader(settings).past()
-    ]
+    return [(event.node, event.data["what"], event.data.get("reason", "")) for event in recorded_events(settings)]
 
 
 def test_record_is_read_while_it_grows(settings: Config) -> None:
@@ -43,6 +41,7 @@ def test_record_is_read_while_it_grows(settings: Config) -> None:
     log.close()
     assert told(settings) == [("n1", "started", ""), ("n1", "ended", "killed by SIGKILL")]
     assert [event.data["what"] for event in reader.new()] == ["started", "ended"]
+    reader.close()
 
 
 def test_end_with_the_supervisor_is_recorded_by_the_next_one(settings: Config) -> None:
@@ -55,7 +54,7 @@ def test_end_with_the_supervisor_is_recorded_by_the_next_one(settings: Config) -
     os.utime(path, (last_ms / 1_000, last_ms / 1_000))  # The last sign of life, before the power failed.
     ProcessLog(settings, pytest.fail).close()
     assert told(settings)[3:] == [("n1", "ended", LOST)], "n2 had stopped before"
-    assert abs(ProcessLogReader(settings).past()[-1].wall_ms - last_ms) <= 1
+    assert abs(recorded_events(settings)[-1].wall_ms - last_ms) <= 1
     ProcessLog(settings, pytest.fail).close()
     assert len(told(settings)) == 4
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from zraft.config import Config
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import listens
-from zraft.supervisor.process_log import ProcessLogReader
+from zraft.supervisor.process_log import recorded_events, unrecorded_ends
 from zraft.wire import events
 from zraft.wire.events import Event
 
@@ -21,15 +21,15 @@ class LocalRecords:
         """Return the removed nodes that have run here: those in `nodes`, or all if `nodes` names all current nodes."""
         present = {node.id for node in self._config.nodes}
         wanted = {*nodes}
-        removed = {event.node for event in ProcessLogReader(self._config).past()} - present
+        removed = {event.node for event in recorded_events(self._config)} - present
         return sorted(removed if present <= wanted else removed & wanted)
 
     def of_processes(self, nodes: Iterable[NodeId]) -> list[Event]:
         """Return what the supervisor has recorded about the processes of these nodes; empty if there is none here."""
         wanted = {*nodes}
-        found = ProcessLogReader(self._config).past()
+        found = recorded_events(self._config)
         if found and not listens(self._config.supervisor.control):
-            found += ProcessLogReader(self._config).unrecorded_ends()
+            found += unrecorded_ends(self._config)
         return [event for event in found if event.node in wanted]
 
     def of_node(self, node: NodeId, kinds: Sequence[str], since_ms: int) -> list[Event] | None:

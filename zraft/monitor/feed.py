@@ -140,8 +140,9 @@ class LiveFeed:
         Thread(target=self._read_past, args=(list(nodes),), name="history", daemon=True).start()
 
     def close(self) -> None:
-        """Close all connections."""
+        """Close all connections and files."""
         self._sources.close()
+        self._processes.close()
 
     def now(self) -> tuple[float, int]:
         """Return the present time."""

@@ -12,7 +12,16 @@ import zmq
 from zraft.config import Config
 from zraft.config.endpoints import relocated
 from zraft.config.secret import keyring_of
-from zraft.errors import InvalidRequest, NotFound, OutcomeUnknown, ProtocolError, StorageError, Unavailable, ZraftError
+from zraft.errors import (
+    ConfigError,
+    InvalidRequest,
+    NotFound,
+    OutcomeUnknown,
+    ProtocolError,
+    StorageError,
+    Unavailable,
+    ZraftError,
+)
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.releases import VERSION
@@ -122,7 +131,12 @@ class ControlServer:
         self.socket = factory.open(zmq.ROUTER, endpoint, _SERVER, "control")
         self.sockets = [self.socket] if self._authenticator is None else [self.socket, self._authenticator.socket]
         """Call `receive` when one of these is readable."""
-        self._lock = bind(self.socket, endpoint, "control socket")
+        try:
+            self._lock = bind(self.socket, endpoint, "control socket")
+        except ConfigError:
+            for socket in self.sockets:
+                socket.close()
+            raise
         if self._authenticator is not None:
             self._authenticator.test(self.socket)
 

@@ -12,7 +12,7 @@ import os
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import msgspec
@@ -61,7 +61,7 @@ class ProcessLog:
         self._cluster = config.cluster.name
         self._boot_id = f"{new_boot_id():016x}"
         self._count = 0
-        for event in ProcessLogReader(config).unrecorded_ends():
+        for event in unrecorded_ends(config):
             self.add(event.node, "ended", LOST, event.wall_ms)
         self._closed = threading.Event()
         self._marking = threading.Thread(target=self._mark, args=(path,), name="signs of life", daemon=True)
@@ -97,29 +97,39 @@ class ProcessLogReader:
     """Reads the record, also while it grows. The file need not exist yet."""
 
     def __init__(self, config: Config) -> None:
-        self._path = path_of(config)
-        self._file = LogFile("", self._path)
+        self._file = LogFile("", path_of(config))
 
     def past(self) -> list[Event]:
         """Return everything recorded so far; call this first, if at all."""
         return [*events.read_lines(line.text.encode() for line in self._file.before()), *self.new()]
 
-    def unrecorded_ends(self) -> list[Event]:
-        """Return the process exits that a supervisor could not record, because it was killed itself.
-
-        No supervisor may be running.
-        """
-        newest = {event.node: event for event in self.past()}
-        if not newest:
-            return []
-        until_ms = int(self._path.stat().st_mtime * 1_000)
-        lost = ProcessEvent(what="ended", reason=LOST)
-        return [
-            msgspec.structs.replace(event, wall_ms=max(until_ms, event.wall_ms), data=data_of(lost))
-            for event, body in decoded(newest.values())
-            if isinstance(body, ProcessEvent) and body.what in ("started", "resumed", "paused")
-        ]
-
     def new(self) -> list[Event]:
         """Return what was recorded since the last call."""
         return list(events.read_lines(line.text.encode() for line in self._file.read()))
+
+    def close(self) -> None:
+        """Close the file."""
+        self._file.close()
+
+
+def recorded_events(config: Config) -> list[Event]:
+    """Return everything recorded so far."""
+    with closing(ProcessLogReader(config)) as reader:
+        return reader.past()
+
+
+def unrecorded_ends(config: Config) -> list[Event]:
+    """Return the process exits that a supervisor could not record, because it was killed itself.
+
+    No supervisor may be running.
+    """
+    newest = {event.node: event for event in recorded_events(config)}
+    if not newest:
+        return []
+    until_ms = int(path_of(config).stat().st_mtime * 1_000)
+    lost = ProcessEvent(what="ended", reason=LOST)
+    return [
+        msgspec.structs.replace(event, wall_ms=max(until_ms, event.wall_ms), data=data_of(lost))
+        for event, body in decoded(newest.values())
+        if isinstance(body, ProcessEvent) and body.what in ("started", "resumed", "paused")
+    ]

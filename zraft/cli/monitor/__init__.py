@@ -155,7 +155,8 @@ def _watch_lines(
     needs_watch = True
     while needs_watch:
         config, names = _nodes(config_file, only)
-        needs_watch = watch(config, names, printer(config, names), tail=tail)
+        with closing(printer(config, names)) as printing:
+            needs_watch = watch(config, names, printing, tail=tail)
 
 
 def _watch_screen(config_file: Path | None, only: Sequence[NodeId], record: Path | None) -> None:

@@ -60,6 +60,9 @@ class EventPrinter:
         """Flush standard output."""
         sys.stdout.flush()
 
+    def close(self) -> None:
+        """Close the files that the printer reads. Only a subclass has one."""
+
 
 class ChroniclePrinter(EventPrinter):
     """Prints the timeline for ``--brief``: each fact once, even if several nodes report it.
@@ -91,6 +94,10 @@ class ChroniclePrinter(EventPrinter):
         for line in self._chronicle.take(boot_ms()):
             print(brief_text(line, self._width, has_clock=not self._is_under_honcho))  # Honcho prints its own.
         sys.stdout.flush()
+
+    def close(self) -> None:
+        """Close the supervisor's file."""
+        self._processes.close()
 
 
 def brief_text(line: Happening, name_width: int, *, has_clock: bool = True) -> str:
