@@ -302,7 +302,6 @@ def test_abandoned_generator_keeps_its_lock_during_its_cleanup(connect, kind):
     assert not is_still_held(client) and seen == [1]
 
 
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.parametrize("kind", KINDS)
 def test_forked_child_releases_nothing_of_its_parent(connect, kind):
     client = connect()

@@ -199,7 +199,6 @@ def test_another_context_may_acquire_beside_such_a_block(connect, kind):
     assert len(tokens(client)) == 1
 
 
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_forked_child_may_acquire_and_has_lost_nothing(connect):
     semaphore = connect().semaphore("job", 2, 600)
     with contextmanager(plain)(semaphore):

@@ -3,7 +3,6 @@
 import json
 import signal
 import subprocess
-import threading
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -12,6 +11,7 @@ import pytest
 from tests.cluster.history_commands import NODES, shown, transfer
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.cluster_rig import Cluster
+from tests.support.pipes import read_lines
 from tests.support.sandbox import ZRAFT
 from zraft.client.client import Client
 
@@ -186,12 +186,7 @@ class Follower:
         )
         clusters.pids.add(self.process.pid)
         self.events: list[dict[str, Any]] = []
-        threading.Thread(target=self._read, daemon=True).start()
-
-    def _read(self) -> None:
-        assert self.process.stdout is not None
-        for line in self.process.stdout:
-            self.events.append(json.loads(line))
+        read_lines(clusters.adopt(self.process), lambda line: self.events.append(json.loads(line)))
 
     def end(self) -> int:
         self.process.send_signal(signal.SIGINT)

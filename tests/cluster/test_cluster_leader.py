@@ -3,13 +3,13 @@
 import json
 import signal
 import subprocess
-import threading
 from collections.abc import Iterator
 
 import pytest
 
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.cluster_rig import Cluster
+from tests.support.pipes import read_lines
 from tests.support.sandbox import ZRAFT
 
 pytestmark = pytest.mark.processes
@@ -37,13 +37,7 @@ class Watch:
             text=True,
         )
         self.lines: list[dict] = []
-        self.thread = threading.Thread(target=self._read, daemon=True)
-        self.thread.start()
-
-    def _read(self) -> None:
-        assert self.process.stdout is not None
-        for line in self.process.stdout:
-            self.lines.append(json.loads(line))
+        self.thread = read_lines(self.process, lambda line: self.lines.append(json.loads(line)))
 
     def noted(self) -> list[tuple[str, int]]:
         lines = self.notes.read_text().splitlines() if self.notes.exists() else []

@@ -35,7 +35,7 @@ class Nodes:
     def spawn(self, name: str, code: Path, *words: str, **streams: object) -> None:
         environment = self.cluster.environment | {"PYTHONPATH": str(code)}
         process = subprocess.Popen([sys.executable, *words], cwd=self.cluster.place, env=environment, **streams)
-        self.processes[name] = process
+        self.processes[name] = self.cluster.adopt(process)
         self.cluster.pids.add(process.pid)
 
     def start(self, node: str, code: Path) -> None:

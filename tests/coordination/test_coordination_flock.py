@@ -31,7 +31,7 @@ def shell(app: Cluster, line: str, place: Path | None = None) -> subprocess.Pope
     variables = f"ZRAFT_DIR={app.directory} PYTHONPATH={app.environment.get('PYTHONPATH', '')}"
     line = line.replace("ZRAFT ", f"{variables} {shlex.join(ZRAFT)} ")
     options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-    return subprocess.Popen(["sh", "-c", line], cwd=place or app.place, **options)
+    return app.adopt(subprocess.Popen(["sh", "-c", line], cwd=place or app.place, **options))
 
 
 def run(app: Cluster, line: str, place: Path | None = None) -> tuple[int, str]:

@@ -50,10 +50,6 @@ class Gateway(gateway_rig.Gateway):
             super().__init__(clusters, *words)
         self.address = f"{self.host}:{self.port}"
 
-    def _read(self) -> None:
-        super()._read()
-        self.process.stdout.close()
-
     @property
     def memory(self) -> int:
         return memory(self.process.pid)
@@ -80,7 +76,7 @@ class Gateway(gateway_rig.Gateway):
 
     def noise(self) -> list[str]:
         """Return all that it has printed beside its address, once it has ended."""
-        eventually("its output ends", lambda: self.process.stdout.closed)
+        eventually("its output ends", lambda: not self.reader.is_alive())
         return [line for line in self.lines if self.url not in line]
 
     def end_quietly(self) -> None:

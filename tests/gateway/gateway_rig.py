@@ -4,12 +4,12 @@ import http.client
 import json
 import signal
 import subprocess
-import threading
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.cluster_rig import Cluster
+from tests.support.pipes import read_lines
 from tests.support.sandbox import ZRAFT
 
 
@@ -42,7 +42,8 @@ class Gateway:
             stderr=subprocess.STDOUT,
             text=True,
         )
-        threading.Thread(target=self._read, daemon=True).start()
+        clusters.adopt(self.process)
+        self.reader = read_lines(self.process, self.lines.append)
         with ExitStack() as on_error:
             on_error.callback(self.process.kill)
             line = eventually(
@@ -52,11 +53,6 @@ class Gateway:
         self.url: str = line.split()[-1]
         self.host, port = self.url.rpartition("//")[2].rsplit(":", 1)
         self.port = int(port)
-
-    def _read(self) -> None:
-        assert self.process.stdout is not None
-        for line in self.process.stdout:
-            self.lines.append(line.rstrip("\n"))
 
     def ask(self, method: str, path: str, body: Any = None, **headers: str) -> Answer:
         """Send one request; `body` is text, bytes, or else sent as JSON."""

@@ -59,7 +59,7 @@ class KeyedCluster:
                 cwd=self.place, env=self.shell.environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
             )  # fmt: skip
         self.shell.pids.add(process.pid)
-        return process
+        return self.shell.adopt(process)
 
     def output(self, log: str) -> str:
         return (self.place / f"{log}.out").read_text()

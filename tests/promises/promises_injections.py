@@ -128,6 +128,7 @@ class Trial:
         hooks = {"leader": str(self.place / "leader.sh"), "follower": str(self.place / "follower.sh"), "grace_ms": 200}
         document = {"cluster": {"id": "00000000000000aa"}, "nodes": [{"id": "n1", **ends}], "hooks": hooks}
         (self.place / "c.yaml").write_text(json.dumps(document))
+        self._started: list[subprocess.Popen[bytes]] = []
 
     def run(self) -> str:
         """Return what went wrong; empty if nothing did."""
@@ -135,6 +136,8 @@ class Trial:
             return self._run()
         finally:
             kill_all(self.place)
+            for process in self._started:
+                process.wait()
 
     def _run(self) -> str:
         call, error, place = self.injection
@@ -162,7 +165,7 @@ class Trial:
     def _start(self, *prefix: str) -> subprocess.Popen[bytes]:
         command = [*prefix, *ZRAFT, "node", "run", "--id", "n1", "--config", str(self.place / "c.yaml")]
         with (self.place / "out").open("ab") as out:
-            return subprocess.Popen(
+            process = subprocess.Popen(
                 command,
                 cwd=self.place,
                 env=clean_environment(self.place),
@@ -171,6 +174,8 @@ class Trial:
                 stderr=out,
                 start_new_session=True,
             )
+        self._started.append(process)
+        return process
 
     def _told(self) -> list[str]:
         told = self.place / "told"

@@ -154,7 +154,7 @@ def test_class_of_a_script_has_the_name_of_the_configuration(app: Cluster, file:
         assert b"'cash'" in subprocess.check_output([sys.executable, *how, file], cwd=app.place, env=environment)
 
 
-@pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore:.*fork.*:DeprecationWarning")
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
 def test_proxy_works_as_a_copy_and_after_a_fork(jobs: Queue) -> None:
     assert (pickle.loads(pickle.dumps(jobs)).add("a"), pickle.loads(pickle.dumps(jobs.add))("b")) == (1, 2)
     work = lambda: jobs.has.watch("c").until(bool) and jobs.add("d")

@@ -5,9 +5,8 @@ import os
 import re
 import signal
 import subprocess
-import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import cached_property
 from pathlib import Path
 from typing import Any, NamedTuple, Self
@@ -15,6 +14,7 @@ from typing import Any, NamedTuple, Self
 import msgspec
 
 from tests.support.awaiting import FINE_PAUSE_S, PATIENCE_S, SOON_S, alive, eventually
+from tests.support.pipes import read_lines
 from tests.support.sandbox import ZRAFT, Sandbox, children, is_exiting, kill_all, sandbox
 from tests.support.short_commands import as_text, run_zraft
 from zraft import Client, config
@@ -65,6 +65,7 @@ class Cluster:
         self.foreground: subprocess.Popen[str] | None = None
         self.lines: list[str] = []
         """Output of `zraft cluster up` in the foreground."""
+        self._adopted = ExitStack()
 
     @classmethod
     def at(cls, place: Path) -> Self:
@@ -132,8 +133,9 @@ class Cluster:
             text=True,
             start_new_session=True,
         )
+        self.adopt(self.foreground)
         if output == subprocess.PIPE:
-            threading.Thread(target=self._read, daemon=True).start()
+            read_lines(self.foreground, self.lines.append)
 
     def ready(self, *words: str) -> str:
         """Run `zraft cluster up WORDS` in the foreground; return the line that says that it is ready."""
@@ -141,11 +143,6 @@ class Cluster:
         line: str = self.printed("cluster ready: ")
         self.remember()
         return line
-
-    def _read(self) -> None:
-        assert self.foreground is not None and self.foreground.stdout is not None
-        for line in self.foreground.stdout:
-            self.lines.append(line.rstrip("\n"))
 
     def printed(self, text: str) -> str:
         line: str = eventually(f"{text!r} is printed", lambda: next((x for x in self.lines if text in x), None))
@@ -236,11 +233,16 @@ class Cluster:
         assert self.control_line("down") == f"{nodes} nodes stopped; no process of the cluster is left"
         assert self.left() == []
 
+    def adopt[Output: (str, bytes)](self, process: subprocess.Popen[Output]) -> subprocess.Popen[Output]:
+        """Let `destroy` kill a process that the test has started, wait for it, and close its pipes; return it."""
+        self._adopted.enter_context(process)
+        self._adopted.callback(process.kill)
+        return process
+
     def destroy(self) -> None:
         """Kill all remaining processes."""
         kill_all(self.place, self.pids)
-        if self.foreground is not None:
-            self.foreground.wait(PATIENCE_S)
+        self._adopted.close()
 
     # Without the start-up time of a command, for waiting and measuring.
 

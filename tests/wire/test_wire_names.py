@@ -10,6 +10,7 @@ import pytest
 import zmq
 
 from tests.support.awaiting import eventually
+from tests.support.contexts import KeepingContext
 from tests.support.linux_only import needs_loopback_addresses
 from zraft import Client, Unavailable
 from zraft.wire import names
@@ -48,7 +49,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
 
 @pytest.fixture
 def context() -> Iterator[zmq.Context[Any]]:
-    made = zmq.Context()
+    made = KeepingContext()
     yield made
     made.destroy(linger=0)
 
@@ -157,7 +158,6 @@ def test_host_names_in_endpoints(endpoint: str, name: str | None) -> None:
     assert name or names.numeric(endpoint) == endpoint
 
 
-@pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
 def test_child_looks_up_a_name_that_its_parent_was_waiting_for(server: NameServer) -> None:
     server.addresses["slow"] = ["127.0.0.7"]
     server.silent.clear()

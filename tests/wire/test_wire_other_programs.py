@@ -40,7 +40,8 @@ def endpoint():
 
 def peer(opened, connector, endpoint):
     watches = [
-        ConnectionWatch(connector.to_peer(endpoint, "n1", name), endpoint, connector.keyring) for name in (b"a", b"b")
+        ConnectionWatch(opened(connector.to_peer(endpoint, "n1", name)), endpoint, connector.keyring)
+        for name in (b"a", b"b")
     ]
     for each in watches:
         each.socket.connect(endpoint)
@@ -73,7 +74,9 @@ def test_link_reaches_its_node_after_another_program(opened, endpoint, link, pro
         eventually("the link tries again", lambda: (step(), attempts() >= 3)[1], SOON_S)
     factory = opened(SocketFactory(keyring))
     authenticator = keyring and Authenticator(factory, lambda _, why: pytest.fail(why))
-    node = factory.open(zmq.XPUB if link is subscriber else zmq.ROUTER, endpoint, {}, CLIENT)
+    if authenticator:
+        opened(authenticator.socket)
+    node = opened(factory.open(zmq.XPUB if link is subscriber else zmq.ROUTER, endpoint, {}, CLIENT))
     node.bind(endpoint)
 
     def has_arrived():

@@ -97,3 +97,4 @@ def test_forgotten_socket_is_not_asked(context: zmq.Context, poller: Poller) -> 
     poller.unregister(router)
     router.close()
     assert poller.poll(0) == set()
+    dealer.close()

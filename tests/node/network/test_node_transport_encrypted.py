@@ -34,6 +34,8 @@ class Station:
         self.transport = Transport(self.me, [], 1, 1, lambda _, why: self.rejected.append(why), keyring=keyring)
         self.transport.set_keys(self)
         self._factories: list[SocketFactory] = []
+        self._sockets: list[zmq.Socket] = []
+        """A factory closes only those of its sockets that are still referred to."""
 
     def admission(self, port: str, key: str) -> int:
         return 200 if key in self.known else 400
@@ -46,6 +48,8 @@ class Station:
         socket.connect(endpoint)
         self.until("it is let in", lambda: sockets.waits(handshakes))
         socket.disable_monitor()
+        handshakes.close()
+        self._sockets.append(socket)
         return socket
 
     def ask(self, socket: zmq.Socket, request: Any, batch: bytes | None = None) -> bytes:

@@ -228,6 +228,7 @@ def test_longest_topic_is_accepted_and_longer_refused(ends: Ends) -> None:
     station.turn()
     assert station.transport._topics == {LONGEST_TOPIC}
     station.transport.events.disable_monitor()
+    closed.close()
 
 
 def test_message_other_than_subscription_is_counted(ends: Ends) -> None:
