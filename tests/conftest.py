@@ -4,6 +4,7 @@ import gc
 import os
 import re
 import signal
+import time
 from collections.abc import Generator
 from pathlib import Path
 
@@ -74,7 +75,9 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
         return True
     if not path.match("test_*.py"):
         return None
-    if config.option.share not in (None, share_of(path.as_posix())):
+    share = share_of(path.as_posix())
+    has_run = config.option.beyond_share is not None and share in (CORE, config.option.beyond_share)
+    if has_run or config.option.share not in (None, share):
         return True
     if config.option.markexpr == "quick" and has_no_quick_test(collection_path.read_text()):
         return True
@@ -104,8 +107,21 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_runtest_setup() -> None:
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Skip a test that might outlast ``--finish-by``, before any of its fixtures starts."""
     node_logs.forget_deleted()
+    finish_by = item.config.option.finish_by
+    if finish_by is not None and time.time() + timeout_s_of(item) > finish_by:
+        pytest.skip("NOT RUN: out of time")
+
+
+def timeout_s_of(item: pytest.Item) -> float:
+    """Return after how many seconds pytest-timeout ends a test."""
+    usual = item.config.getini("timeout")
+    marker = item.get_closest_marker("timeout")
+    if marker is None:
+        return float(usual)
+    return float(marker.args[0] if marker.args else marker.kwargs.get("timeout", usual))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -136,6 +152,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--commit", help="let tests/promises run the commands of this commit, to see a test fail there")
     parser.addoption(
         "--share", choices=(CORE, *SHARES), help="collect only the files of this share of tests/support/shares.py"
+    )
+    parser.addoption("--beyond-share", choices=SHARES, help="leave out the files of the core and of this share")
+    parser.addoption(
+        "--finish-by", type=float, metavar="TIME", help="skip each test whose timeout would end after this Unix time"
     )
     parser.addoption("--real-commands", action="store_true", help="start a process for each short command too")
 

@@ -10,14 +10,16 @@ import re
 import shutil
 import subprocess
 import sys
+import time
+import tomllib
 from itertools import pairwise
 
 import pytest
 
-from tests.conftest import has_no_quick_test
+from tests.conftest import has_no_quick_test, timeout_s_of
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
-from tests.support.shares import CORE_FILES, SHARES, share_of
+from tests.support.shares import CORE, CORE_FILES, SHARES, share_of
 from zraft import __version__
 
 CALLED = """
@@ -37,6 +39,7 @@ class Lister:
 
 sys.exit(pytest.main(["--collect-only", "-qqq", "-p", "no:cacheprovider", *sys.argv[2:]], [Lister()]))
 """
+FINISH_BY_S = 70 * 60
 HEADINGS = re.findall(
     r"^## (\d+\.\d+) \((.*)\)$", (ROOT / "zraft/docs/reference/changelog.md").read_text(), re.MULTILINE
 )
@@ -44,18 +47,22 @@ HEADINGS = re.findall(
 
 @pytest.fixture
 def ci(tmp_path):
-    """Run parts, of whose programs one may fail; return the exit code and the command lines that were called."""
+    """Run parts, of whose programs one may fail; return the exit code and the command lines that were called.
+
+    `changed` names the folders of the changed packages, and `taken_s` is the time that the run has already taken.
+    """
     if sys.platform != "linux" or shutil.which("bash") is None:
         pytest.skip("needs the bash of Linux")
 
-    def run(*parts, failing="", code=7, commit="0" * 40):
+    def run(*parts, failing="", code=7, commit="0" * 40, changed="", taken_s=0):
         (calls := tmp_path / "calls").write_text("")
         for name in CALLED.split():
             (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
             note = f"""line={name}; for word; do line="$line\t$word"; done; echo "$line" >> '{calls}'"""
-            write_script(tmp_path / name, f"{note}\nexit {code if name == failing else 0}")
+            answer = f'case "$2 $*" in *.changes*) echo {changed}; exit ;; pytest*core*) echo 9 passed ;; pytest*) echo 1 skipped ;; esac'
+            write_script(tmp_path / name, f"{note}\n{answer}\nexit {code if name == failing else 0}")
         write_script(tmp_path / "bin/git", f"echo {commit}")
-        variables = {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "PYTHON": "true"}
+        variables = {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "PYTHON": "true", "SECONDS": str(taken_s)}
         script = shutil.copy(ROOT / ".ci/run", tmp_path / ".ci")
         ended = subprocess.call(["bash", script, *parts], env=variables)
         return ended, [tuple(line.split("\t")) for line in calls.read_text().splitlines()]
@@ -79,8 +86,11 @@ def selected(tests, calls):
             options = dict(pairwise(call[3:]))
             expression = compile(options["-m"], "-m", "eval")
             for name, markers in tests.items():
-                is_in_share = options.get("--share") in (None, share_of(name.partition("::")[0].removeprefix("tests/")))
-                if is_in_share and eval(expression, {each: each in markers for each in expression.co_names}):
+                share = share_of(name.partition("::")[0].removeprefix("tests/"))
+                is_chosen = options.get("--share") in (None, share)
+                if "--beyond-share" in options:
+                    is_chosen = share not in (CORE, options["--beyond-share"]) and name.startswith(f"{call[-1]}/")
+                if is_chosen and eval(expression, {each: each in markers for each in expression.co_names}):
                     found.append(name)
     return sorted(found)
 
@@ -99,6 +109,71 @@ def test_core_and_shares_together_run_exactly_the_tests_of_all(ci, tmp_path):
     assert [name for name in with_quick_tests if has_no_quick_test((ROOT / name).read_text())] == []
 
 
+@pytest.mark.long
+def test_each_test_of_a_changed_package_runs_once(ci, tmp_path):
+    tests = collect(tmp_path, "tests/hooks")
+    calls = ci(changed="tests/hooks")[1]
+    assert selected(tests, calls) == sorted(name for name, markers in tests.items() if "thorough" not in markers)
+    beyond = ("--beyond-share", "1", "tests/hooks")  # The model takes this option on trust.
+    assert sorted(collect(tmp_path, *beyond)) == selected(tests, [("python", "-m", "pytest", "-m", "True", *beyond)])
+
+
+def test_changed_folders_run_last_and_in_their_order_until_the_deadline(ci):
+    began = time.time()
+    code, calls = ci(changed="tests/raft tests/cli", taken_s=1_000)
+    extra = [call for call in calls if "--finish-by" in call]
+    assert (code, calls[-6:]) == (0, extra)
+    assert [call[-1] for call in extra] == 3 * ["tests/raft"] + 3 * ["tests/cli"]
+    (finish_by,) = {int(dict(pairwise(call))["--finish-by"]) for call in extra}
+    assert began - 2 <= finish_by - (FINISH_BY_S - 1_000) <= time.time() + 2
+
+
+def test_ci_without_time_for_changed_folders_says_so_and_ends_with_a_summary(ci, capfd):
+    test_s = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]["timeout"]
+    usual = ci()
+    assert "out of time" not in capfd.readouterr().out
+    assert ci(changed="tests/raft tests/cli", taken_s=FINISH_BY_S - test_s + 1) == usual
+    *_, said, _, last = capfd.readouterr().out.splitlines()
+    assert "out of time" in said and said.endswith("tests/raft tests/cli")
+    assert last == "9 passed"
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize(("left_s", "outcome"), [(900, "1 passed"), (500, "1 skipped")])
+def test_deadline_skips_a_test_whose_timeout_would_end_later(left_s, outcome):
+    test = "tests/project/test_workshop.py::test_own_timeout_of_a_test_is_known"
+    command = [sys.executable, "-m", "pytest", "-n", "1", "--finish-by", str(time.time() + left_s), test]
+    shown = subprocess.check_output(command, cwd=ROOT, text=True)
+    assert outcome in shown.splitlines()[-1]
+    assert ("out of time" in shown) == (outcome == "1 skipped")
+
+
+@pytest.mark.timeout(600)
+def test_own_timeout_of_a_test_is_known(request):
+    assert timeout_s_of(request.node) == 600
+
+
+@pytest.mark.timeout(method="signal")
+def test_timeout_without_a_time_is_the_usual_one(request):
+    assert timeout_s_of(request.node) == float(request.config.getini("timeout"))
+
+
+def test_ci_fails_with_a_test_of_a_changed_package(ci):
+    assert ci("changed", failing=".venv-ci/bin/python", changed="tests/raft")[0] == 7
+
+
+def test_changed_packages_get_the_programs_of_the_tests_with_processes(ci, capfd):
+    def preparations(part):
+        ci(part)
+        return [
+            line
+            for line in capfd.readouterr().out.splitlines()
+            if re.match("== (programs|docker-compose|uWSGI):", line)
+        ]
+
+    assert preparations("changed") == preparations("processes") != []
+
+
 def test_core_and_shares_together_run_the_other_parts_of_all(ci):
     def others(calls):
         return {call for call in calls if "pytest" not in call and call[0] != "scripts/setup"}
@@ -112,7 +187,6 @@ def test_commit_chooses_the_share_that_follows_the_core(ci):
     for number in range(len(SHARES)):
         code, calls = ci(commit=f"{number:08x}{'f' * 32}")
         assert (code, calls[:3]) == (0, [("scripts/check",), ("scripts/setup", "--tests"), (".ci/newcomer",)])
-        assert "pytest" in calls[-1], "the run ends with pytest's summary"
         core, share = dict.fromkeys(dict(pairwise(call))["--share"] for call in calls if "pytest" in call)
         assert core == "core" and {*ci("share", share)[1]} <= {*calls}
         chosen.append(share)
