@@ -15,10 +15,10 @@ from msgspec.structs import replace
 
 from tests.explorer.host import Host, Log, Script, Situation
 from zraft.hooks.deciding.health_check import CheckResult
-from zraft.hooks.deciding.restart_policy import RESTART_AFTER_MS
 from zraft.hooks.guard.protocol import FINISH, LeaseClaim, RunOrder
 from zraft.hooks.guard.run_queue import Action, EndParked, FinishParked, Park, RunEnd, RunQueue, TellFailure
 from zraft.hooks.programs import HookSettings
+from zraft.hooks.restart_policy import RESTART_AFTER_MS
 from zraft.hooks.running.guard_reports import Ended, Exited
 from zraft.raft.types import NodeId, Term
 from zraft.wire.fitness import Condition

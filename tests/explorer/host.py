@@ -15,11 +15,11 @@ from math import inf
 from typing import NamedTuple, cast
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.restart_policy import RESTART_AFTER_MS, OnFailure
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.protocol import FINISH, FinishOrder, LeaseClaim, RunOrder
 from zraft.hooks.guard.run_queue import Action, End, Finish, Release, RunEnd, RunQueue, Skip, Start
 from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.restart_policy import RESTART_AFTER_MS, OnFailure
 from zraft.hooks.running.guard_reports import Ended, GuardReport, Released, Skipped, Started
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.types import EntryId, EntryKind, NodeId, Role, Term

@@ -4,8 +4,8 @@ from enum import StrEnum
 
 from msgspec.structs import replace
 
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.restart_policy import OnFailure
 
 
 class Change(StrEnum):

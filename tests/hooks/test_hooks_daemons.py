@@ -14,8 +14,8 @@ from zraft import config
 from zraft.config.job.definition import Mode
 from zraft.floating_ip.command_line import Call
 from zraft.hooks.deciding.health_check import CheckResult
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.hooks.running.address_order import for_addresses
 from zraft.hooks.running.guard_reports import Exited
 

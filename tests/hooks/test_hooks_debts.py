@@ -11,7 +11,7 @@ import pytest
 from tests.hooks.scheduler_rig import cleaned, established, following, scheduler
 from zraft.config.job.definition import Mode
 from zraft.hooks.cleanup_settings import place_to_repair
-from zraft.hooks.deciding.debts import Debt, Debts
+from zraft.hooks.debts import Debt, Debts
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.programs import Program
 from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, pinned, take_snapshot, without_gone

@@ -3,8 +3,8 @@
 import pytest
 
 from tests.hooks.scheduler_rig import BOTH, established, following, history, scheduler, told
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 
 STOPPING = following(2, "n2", "shutdown")
 

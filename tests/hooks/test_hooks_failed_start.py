@@ -15,10 +15,10 @@ from tests.support.awaiting import alive
 from zraft.config.job.definition import Mode
 from zraft.floating_ip.command_line import Call
 from zraft.hooks.deciding.health_check import CheckResult
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.guard import run as run_module
 from zraft.hooks.guard.protocol import KEEPER_WAIT_MS
 from zraft.hooks.programs import Program, RunContext, run_order
+from zraft.hooks.restart_policy import OnFailure
 from zraft.system import process_tree
 from zraft.system.process_tree import Exit
 

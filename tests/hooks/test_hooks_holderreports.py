@@ -10,8 +10,8 @@ from zraft.config.job.definition import Mode
 from zraft.floating_ip.command_line import Call
 from zraft.floating_ip.reports import CHANNEL
 from zraft.hooks.deciding.last_run import LastRun
-from zraft.hooks.deciding.restart_policy import RestartPolicy
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import RestartPolicy
 from zraft.hooks.running.address_order import for_addresses
 from zraft.hooks.running.guard_reports import decode
 

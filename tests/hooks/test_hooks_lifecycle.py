@@ -4,7 +4,7 @@ import pytest
 
 from zraft.hooks.deciding import lifecycle
 from zraft.hooks.deciding.lifecycle import Cleared, Lifecycle, Observed, RunEnded, State, Stop
-from zraft.hooks.deciding.restart_policy import Outcome
+from zraft.hooks.restart_policy import Outcome
 
 EVENTS = {
     "follows": Observed(0),

@@ -15,8 +15,8 @@ from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError
 from zraft.hooks import programs as account
 from zraft.hooks.deciding.guarantee import parts, waits_ms
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import RunContext, hook_settings, run_order
+from zraft.hooks.restart_policy import OnFailure
 from zraft.job import bundled
 from zraft.job.checking.start_check import check_hooks
 from zraft.node.bootstrap import check_scripts

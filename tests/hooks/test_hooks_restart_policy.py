@@ -14,7 +14,7 @@ from tests.hooks.scheduler_rig import (
 )
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.health_check import CheckResult
-from zraft.hooks.deciding.restart_policy import Backoff, OnFailure, Outcome, RestartPolicy
+from zraft.hooks.restart_policy import Backoff, OnFailure, Outcome, RestartPolicy
 from zraft.wire.readiness import Readiness
 from zraft.wire.script_exit import ScriptExit
 

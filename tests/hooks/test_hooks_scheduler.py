@@ -21,8 +21,8 @@ from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.guarantee import free_from
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.lifecycle import NodeRole
-from zraft.hooks.deciding.restart_policy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, OnFailure
 from zraft.hooks.programs import REASONS, VARIABLES, Program
+from zraft.hooks.restart_policy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, OnFailure
 from zraft.raft.types import Role
 from zraft.replica.job.status import retry_text
 from zraft.wire.event_types import data_of

@@ -14,7 +14,7 @@ from zraft.cluster.job.unapplied import unapplied_edits
 from zraft.config.effective import Report, settings_of
 from zraft.config.job.definition import Hook, Mode, ShellLine, settings_in
 from zraft.config.loading import load_file_alone
-from zraft.hooks.deciding.restart_policy import RestartPolicy
+from zraft.hooks.restart_policy import RestartPolicy
 from zraft.job import bundled, compare
 from zraft.node import release_link
 from zraft.wire.fitness import Condition

@@ -10,8 +10,8 @@ from tests.replica.virtual_power_off import Hosts
 from zraft.admin.job.removal import successor
 from zraft.cli.common import removal
 from zraft.errors import ZraftError
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.wire.requests import HooksPause
 
 NODES = ("n1", "n2", "n3")

@@ -25,8 +25,8 @@ from zraft.client.observe.event_log import Past
 from zraft.client.observe.finish_watch import OBSTACLE_S, FinishWatch
 from zraft.client.observe.ready_wait import awaited_run, drain_notes
 from zraft.errors import ZraftError
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.guard.run_queue import CANNOT_KILL
+from zraft.hooks.restart_policy import OnFailure
 from zraft.job.state.job_state import job_state
 from zraft.monitor.timeline import happenings
 from zraft.replica.log_text import hook_line

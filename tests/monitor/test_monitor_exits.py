@@ -8,8 +8,8 @@ from tests.replica.virtual_service import Service
 from zraft.admin.job.history import Ending, job_runs
 from zraft.config.job.definition import Mode
 from zraft.gateway.ui.scene import script_state
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.monitor.model import MonitorModel
 from zraft.monitor.timeline import happenings
 from zraft.node.reporting.counters import NodeCounters

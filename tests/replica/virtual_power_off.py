@@ -5,8 +5,8 @@ from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.guarantee import waits_ms
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.previous_runs import NO_RUNS
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.wire.script_lease import NO_SECRET, Notice
 
 PAIR = {

@@ -3,8 +3,8 @@
 from tests.replica.virtual_cluster import VirtualCluster
 from zraft.admin.observe.verdict import judge
 from zraft.hooks.deciding.health_check import CheckResult
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.wire.requests import DrainRequest
 
 FAILS = {"failure": "exit code 1"}

@@ -12,8 +12,8 @@ from zraft.config.schema import HOOK_EVENTS
 from zraft.hooks.checking.host_loss import power_off_ms
 from zraft.hooks.checking.host_loss_line import with_power_off
 from zraft.hooks.deciding.guarantee import waits_ms
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.job import bundled
 from zraft.job.hook_names import hook_name, name_in
 from zraft.job.state.command_words import command_text

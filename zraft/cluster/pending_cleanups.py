@@ -31,7 +31,7 @@ from zraft.config import Config
 from zraft.config.effective import Report, settings_of
 from zraft.errors import StorageError, ZraftError
 from zraft.files import Release
-from zraft.hooks.deciding.debts import Debt
+from zraft.hooks.debts import Debt
 from zraft.hooks.deciding.previous_runs import LOCK, read_debts
 from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.job import bundled

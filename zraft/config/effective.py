@@ -77,7 +77,7 @@ class Report(msgspec.Struct, frozen=True):
     release: str | None = None
     """The name of the directory to which the job's link points; None without a link."""
     debts_at_start: tuple[dict[str, Any], ...] = ()
-    """The cleanups that earlier processes have left pending, as `zraft.hooks.deciding.debts.Debt`."""
+    """The cleanups that earlier processes have left pending, as `zraft.hooks.debts.Debt`."""
 
 
 def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting]:

@@ -13,7 +13,7 @@ import os
 import zlib
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.debts import Debt
+from zraft.hooks.debts import Debt
 from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program
 from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, as_it_stood, on_the_way_to

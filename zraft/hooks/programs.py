@@ -21,10 +21,10 @@ from zraft.config.job.definition import Command, Hook, Job, Mode, Script
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.errors import ConfigError
 from zraft.floating_ip.command_line import STOP_SETTING, Call
-from zraft.hooks.deciding.debts import Debt
-from zraft.hooks.deciding.restart_policy import OnFailure, RestartPolicy
+from zraft.hooks.debts import Debt
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.restart_policy import OnFailure, RestartPolicy
 from zraft.hooks.running.address_order import for_addresses
 from zraft.job import bundled
 from zraft.job.script_env import ScriptEnvironment, inherited, with_all_variables

@@ -22,8 +22,8 @@ from functools import partial
 from typing import Protocol
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.restart_policy import OTHER_BACKOFF_MAX_MS
 from zraft.hooks.guard.script_lease import RETRY_DOUBLINGS_MAX, retry_delay_ms
+from zraft.hooks.restart_policy import OTHER_BACKOFF_MAX_MS
 from zraft.raft.disk_stall import HANG_LIMITS
 from zraft.raft.leader import Leader
 from zraft.raft.state import RELUCTANCE_TIMEOUTS, ROUND_DOUBLINGS_MAX

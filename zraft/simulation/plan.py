@@ -17,8 +17,8 @@ import msgspec
 from zraft.config.job.definition import Mode
 from zraft.errors import ConfigError
 from zraft.hooks.deciding.health_check import CheckSettings
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.raft.types import NodeId
 from zraft.simulation.timeline import SeededRandom, chance, log_uniform
 

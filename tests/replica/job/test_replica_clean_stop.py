@@ -3,8 +3,8 @@
 import pytest
 
 from tests.replica.virtual_power_off import Hosts
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.wire.event_types import JobChange
 from zraft.wire.power_off import HolderState
 from zraft.wire.requests import AssumeStopped, DrainRequest, HooksPause, MembershipChange, Outcome

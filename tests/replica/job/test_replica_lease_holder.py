@@ -20,8 +20,8 @@ from tests.replica.virtual_leases import (
     successor,
 )
 from zraft.hooks.deciding.previous_runs import PreviousRuns
-from zraft.hooks.deciding.restart_policy import BACKOFF_FIRST_MS
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import BACKOFF_FIRST_MS
 from zraft.raft.membership import Change
 from zraft.raft.messages import Message, PreVote, RequestVoteResponse
 from zraft.raft.transfer_reason import UNSTATED

@@ -4,8 +4,8 @@ import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.hooks.deciding.previous_runs import PreviousRuns
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.raft.types import Role
 from zraft.wire.requests import HooksPause, Outcome, TransferRequest
 from zraft.wire.script_lease import Notice

@@ -12,8 +12,8 @@ from zraft.admin.observe.verdict import judge
 from zraft.client.observe.ready_wait import awaited_run
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.node.job_restart import Release, Releases
 from zraft.wire.readiness import Readiness
 from zraft.wire.requests import DrainRequest, HooksRestart, Outcome

@@ -7,8 +7,8 @@ from tests.replica.virtual_power_off import Hosts
 from zraft.config.job.definition import Mode
 from zraft.hooks.cleanup_settings import new_debt
 from zraft.hooks.deciding.health_check import CheckResult
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.wire.event_types import JobChange
 from zraft.wire.power_off import HOOK_GONE
 from zraft.wire.requests import AssumeStopped, HooksPause, JobStopRequest, Outcome

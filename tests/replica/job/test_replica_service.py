@@ -9,7 +9,7 @@ from tests.replica.virtual_service import FAILS, REQUIRED, Service, pair
 from zraft.admin.observe.verdict import Level
 from zraft.gateway.metrics import Reading, text_of
 from zraft.hooks.deciding.health_check import CheckResult
-from zraft.hooks.deciding.restart_policy import OnFailure
+from zraft.hooks.restart_policy import OnFailure
 from zraft.job.state.standbys import failback_warning
 from zraft.monitor.node_row import Cluster, Seen, node_row
 from zraft.wire.requests import HooksPause, MembershipChange, Outcome, TransferRequest

@@ -6,9 +6,9 @@ once. The scheduler has these parts. A part may use those above it, and none ref
 ================  ==================================================  ================================================
 part              answers                                             with
 ================  ==================================================  ================================================
-`lifecycle`       Which state is the leader hook in?                  `restart_policy`: what follows its exit
+`lifecycle`       Which state is the leader hook in?
 `ordered_runs`    Which run is a report about?
-`owed_cleanups`   Is a cleanup still pending?                          `debts`: the runs that nothing has undone
+`owed_cleanups`   Is a cleanup still pending?
 `role_hooks`      When is a failed follower hook repeated, and when   `retries`: the backoff; `following`: a missed
                   does a notification run?                            leader
 `leader_hook`     Is the job ready, and has it failed?                `last_run`: the evidence; `leftovers` and

@@ -10,8 +10,8 @@ from zraft.hooks.deciding.last_run import LastRun, ending
 from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.deciding.lifecycle import Lifecycle, RunEnded, State
 from zraft.hooks.deciding.ordered_runs import OrderedRun
-from zraft.hooks.deciding.restart_policy import OnFailure, Outcome
 from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.restart_policy import OnFailure, Outcome
 from zraft.hooks.running.guard_reports import Ended, Exited, Failed, RunReport
 from zraft.wire.script_exit import Result
 

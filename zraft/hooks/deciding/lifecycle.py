@@ -17,7 +17,7 @@ from copy import copy
 from enum import Enum, auto
 from typing import NamedTuple
 
-from zraft.hooks.deciding.restart_policy import OTHER_BACKOFF_MAX_MS, Backoff, Outcome
+from zraft.hooks.restart_policy import OTHER_BACKOFF_MAX_MS, Backoff, Outcome
 from zraft.raft.types import Index, NodeId, Role, Term
 
 

@@ -10,7 +10,7 @@ run. The node is the *holder* while it has the script lease; the newest debt is 
 from msgspec.structs import replace
 
 from zraft.hooks.cleanup_settings import cleaners_of, new_debt, place_to_repair
-from zraft.hooks.deciding.debts import Debt, Debts
+from zraft.hooks.debts import Debt, Debts
 from zraft.hooks.deciding.lifecycle import Lifecycle
 from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.hooks.programs import HookSettings

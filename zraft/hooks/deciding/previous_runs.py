@@ -22,7 +22,7 @@ import msgspec
 from msgspec import UNSET
 
 from zraft.errors import StorageError
-from zraft.hooks.deciding.debts import Debt, Debts
+from zraft.hooks.debts import Debt, Debts
 from zraft.hooks.deciding.health_check import OUTPUT_MAX
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.output import dropped_text

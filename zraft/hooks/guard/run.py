@@ -6,7 +6,7 @@ and the processes to kill are its descendants. If a hook has exited but descenda
 timeout still applies, unless it is the leader hook and has exited with 0, since that hook may start a daemon. If the
 leader hook has failed, its descendants are ended after `LINGER_MS`. A service is its main process, so its descendants
 are ended whenever it exits. The exception is a daemon that puts itself into the background; see
-`zraft.hooks.deciding.restart_policy`.
+`zraft.hooks.restart_policy`.
 
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
 cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the hook has inherited.

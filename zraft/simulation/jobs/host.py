@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from zraft.floating_ip.command_line import Call
 from zraft.floating_ip.reports import Report, sentence
 from zraft.hooks.deciding.health_check import CheckResult
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.programs import HookSettings
+from zraft.hooks.restart_policy import OnFailure
 from zraft.simulation.guard import SimulatedGuard
 from zraft.simulation.health_check import SimulatedCheck
 from zraft.simulation.host import SimulatedHost
