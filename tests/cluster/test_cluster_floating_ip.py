@@ -150,12 +150,12 @@ def test_only_the_command_gets_the_variables_and_the_directory_of_the_hook(tmp_p
     setting = json.loads(order["env"]["_ZRAFT_COMMAND"])
     assert "LD_PRELOAD" not in order["env"] and order["env"]["ZRAFT_TERM"] == "3"
     assert (setting["env"]["LD_PRELOAD"], setting["cwd"], setting["may_exit"]) == ("x", "/usr", False)
-    assert order["argv"][2:] == [*BOTH[2:], "--", "/a", "leader", "leader", "a", "3"] and order["is_service"]
+    assert order["argv"][2:] == [*BOTH[2:], "--", "/a", "leader", "leader", "a", "3"] and order["ends_at_exit"]
 
 
 def test_timeout_of_a_oneshot_does_not_end_the_addresses(tmp_path):
     order = order_of(tmp_path, {"run": [*BOTH, "--", "/a"], "mode": "oneshot"})
-    assert (order["timeout_ms"], order["env"]["ZRAFT_TIMEOUT_MS"], order["is_service"]) == (None, "60000", True)
+    assert (order["timeout_ms"], order["env"]["ZRAFT_TIMEOUT_MS"], order["ends_at_exit"]) == (None, "60000", True)
     assert order_of(tmp_path, {"run": [*BOTH, "--", "/a"]}, "follower")["timeout_ms"] == 60_000
 
 

@@ -109,7 +109,6 @@ def _as_node(file: Path) -> dict[str, Any]:
         "settings": msgspec.to_builtins(settings_of(loaded, "n1")),
         "orders": {event: run_order(hooks, event, 1, _CONTEXT) for event in hooks.programs},
         "restart policy": repr(hooks.restart_policy),
-        "lasting": hooks.lasting,
         "handover_ms": hooks.handover_ms,
     }
 

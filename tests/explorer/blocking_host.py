@@ -188,7 +188,7 @@ class BlockingHost(Host):
         self._report(
             queue, Ended(seq=parked.order["seq"], exit_code=0, duration_ms=RESTART_AFTER_MS, reason=parked.reason)
         )
-        queue.parked_ended(RunEnd(0, has_exited=True), self._now_ms)
+        queue.parked_ended(RunEnd(0), self._now_ms)
 
     def end_script(self, exit_code: int | None) -> None:
         """Let the hook end. Only a follower hook that exits with 0 by itself has stopped the service."""

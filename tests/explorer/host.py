@@ -384,7 +384,7 @@ class Host:
         self._kill_script()
         self._end_report = Ended(seq=order["seq"], exit_code=exit_code, duration_ms=RESTART_AFTER_MS, reason=reason)
         by_itself = reason == "exit"
-        self._queues[0].ended(RunEnd(exit_code, is_done=by_itself, has_exited=by_itself), self._now_ms)
+        self._queues[0].ended(RunEnd(exit_code, is_done=by_itself), self._now_ms)
 
     def tick(self) -> None:
         """Let a second pass. The guards do what is due before the node can."""

@@ -5,7 +5,7 @@ from typing import Any
 from tests.hooks.hooks_rig import lease, run_order
 from zraft.hooks.guard.run_queue import End, Release, RunEnd, RunQueue, Start
 
-SUCCESS, FAILURE, KILLED = RunEnd(0, True, True), RunEnd(1, True, True), RunEnd()
+SUCCESS, FAILURE, KILLED = RunEnd(0, is_done=True), RunEnd(1, is_done=True), RunEnd()
 UNSTARTED = RunEnd(127, has_failed=True)
 
 

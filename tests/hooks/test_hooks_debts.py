@@ -120,7 +120,7 @@ def test_cleanup_follows_the_old_links_unless_both_hooks_are_replaced(changed, f
     assert node.condition.owes_cleanup
 
 
-@pytest.mark.parametrize("start", [START, Program(("/start",), is_mode_given=False)])
+@pytest.mark.parametrize("start", [START, Program(("/start",))])
 def test_bundled_follower_script_undoes_no_start_script(start):
     node = Node({"leader": start, "follower": Program(("/follower.sh",), is_bundled=True)})
     node.start(1)
@@ -172,8 +172,11 @@ def test_place_to_repair_is_the_file_that_the_cleanup_runs(cwd, argv, file, plac
     assert place_to_repair(settings, '{"/app/current": "/app/1"}') == place
 
 
-def test_leader_hook_without_a_mode_leaves_a_service_only_once_it_has_exited():
-    hooks = cleaned(scheduler({"leader": Program(("/lead",), is_mode_given=False), "follower": STOP}))
+@pytest.mark.parametrize("others", [{"follower": STOP}, {}])
+def test_leader_hook_that_is_no_service_leaves_one_only_once_it_has_exited(others):
+    hooks = scheduler({"leader": Program(("/lead",)), **others})
+    if others:
+        cleaned(hooks)
     (order,) = hooks.observe_now(established(1))
     hooks.report_now(kind="started", seq=order["seq"], pid=1)
     assert [each.is_lasting for each in hooks.cleanups.debts.owed] == [False]

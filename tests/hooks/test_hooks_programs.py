@@ -193,18 +193,13 @@ def test_working_directory_closed_to_user_is_warned_about(load: Load, tmp_path: 
 
 
 @pytest.mark.parametrize(
-    ("key", "field"),
-    [
-        ("", "signals_group"),
-        (", sigterm: group", "signals_group"),
-        (", sigterm: main", "signals_main"),
-        (", sigterm: all", ""),
-    ],
+    ("key", "signal_to"),
+    [("", "group"), (", sigterm: group", "group"), (", sigterm: main", "main"), (", sigterm: all", "all")],
 )
-def test_missing_sigterm_means_group(tmp_path: Path, key: str, field: str) -> None:
+def test_missing_sigterm_means_group(tmp_path: Path, key: str, signal_to: str) -> None:
     loaded = config.load(tmp_path / "cluster.yaml", text=f"hooks: {{leader: {{run: /job{key}}}}}{NODE}", env={})
     order = run_order(hook_settings(loaded, "n1", {}), "leader", 1, NOW)
-    assert "".join(name for name in order if name.startswith("signals_")) == field
+    assert order["signal_to"] == signal_to
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from zraft.hooks.guard import protocol as wire
 from zraft.hooks.guard.protocol import HOLDER_REPORTS, REPORTS
 from zraft.hooks.running import guard_reports
 from zraft.hooks.running.holder_reports import decode_of_holder
+from zraft.system.process_tree import SignalTo
 
 NUMBERS = st.integers(0, (1 << 63) - 1)
 WORDS = st.text(st.characters(exclude_characters="\0"))
@@ -222,3 +223,18 @@ def test_each_report_has_a_struct_with_exactly_its_fields(kind):
 def test_each_report_of_a_holder_has_a_struct_with_exactly_its_fields(kind):
     fields = HOLDER_REPORTS[kind].keys() - {"line"}
     assert {*decode_of_holder(dict.fromkeys(fields) | {"kind": kind}).__struct_fields__} == fields
+
+
+@pytest.mark.parametrize(
+    ("fields", "signal_to"),
+    [
+        ({}, SignalTo.ALL),
+        ({"signal_to": "main"}, SignalTo.MAIN),
+        ({"signals_group": True, "is_service": True}, SignalTo.GROUP),
+        ({"signals_group": True, "signals_main": True}, SignalTo.MAIN),
+    ],
+)
+def test_keeper_understands_a_guard_of_this_and_of_the_previous_release(fields, signal_to) -> None:
+    order = {"kind": "run", "seq": 1, "argv": ["/a"], "env": {}, "cwd": "/", "user": None, "nice": 0} | fields
+    assert wire.flaw(order | {"timeout_ms": None, "grace_ms": 1}, wire.KEEPER_ORDERS) is None
+    assert SignalTo.of(order) is signal_to

@@ -69,7 +69,7 @@ class Worker:
                 self.check.result if self.has_check else CheckResult(), 1, self.hooks.now_ms
             )
             exits(self.hooks, seq, RUN_MS)
-            self.queue.ended(RunEnd(0, is_done=True, has_exited=True), self.hooks.now_ms)
+            self.queue.ended(RunEnd(0, is_done=True), self.hooks.now_ms)
 
     def pass_check(self):
         self.check.observe(self.hooks.node_condition.check_context, self.hooks.now_ms)

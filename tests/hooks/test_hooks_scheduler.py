@@ -170,7 +170,7 @@ def test_script_gets_exact_environment() -> None:
     assert "/srv" in order["env"].pop("_ZRAFT_LINKS_OF"), "only the keeper gets this one"
     assert order["env"] == PASSED | {
         "COLOR": "blue",
-        "_ZRAFT_STOP": '{"signals_group": true, "stop_signal": 15}',
+        "_ZRAFT_STOP": '{"signal_to": "group", "stop_signal": 15}',
         "PYTHONUNBUFFERED": "1",
         "ZRAFT_HOOK_API": "1",
         "ZRAFT_EVENT": "leader",

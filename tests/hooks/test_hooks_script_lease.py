@@ -54,15 +54,13 @@ def test_secret_is_published_once() -> None:
 
 
 @pytest.mark.parametrize(("by_itself", "published"), [(True, [1]), (False, [])])
-def test_lease_without_a_mode_ends_only_after_a_whole_stop_script(by_itself: bool, published: list[int]) -> None:
-    leases = opened(office=lease(1, lasting=None))
-    leases.exited(1)
+def test_lasting_lease_ends_only_after_a_whole_stop_script(by_itself: bool, published: list[int]) -> None:
+    leases = opened(office=lease(1, lasting=True))
     leases.ended("leader")
     leases.close()
     leases.started(run_order(2, "stop", "/x"))
     assert terms(leases) == []
     leases.ended("stop", by_itself=by_itself)
-    leases.expect_no_cleanup()
     assert terms(leases) == published
 
 
@@ -301,7 +299,6 @@ def test_failed_cleanup_holds_the_secret_for_the_grace_period_at_most(now_ms: in
     leases = uncleaned()
     leases.finished(RETRIED, 1, 0, by_itself=True)
     leases.finished(RETRIED, 1, 4_000, by_itself=True)
-    leases.expect_no_cleanup()
     leases.give_up_retries(now_ms)
     assert terms(leases) == published
 

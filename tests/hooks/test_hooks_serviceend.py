@@ -8,7 +8,7 @@ from tests.hooks.hooks_rig import as_message, await_gone
 from tests.support.awaiting import eventually
 
 pytestmark = pytest.mark.processes
-SERVICE = {"is_service": True, "signals_group": True, "grace_ms": 60_000}
+SERVICE = {"ends_at_exit": True, "signal_to": "group", "grace_ms": 60_000}
 TASK = """import os, signal, sys
 os.setpgid(0, 0)
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM, signal.SIGQUIT})

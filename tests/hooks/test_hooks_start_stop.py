@@ -10,7 +10,8 @@ from tests.hooks.hooks_rig import lease
 from zraft import config
 from zraft.config.job.definition import Script
 from zraft.errors import ConfigError
-from zraft.hooks.programs import hook_settings
+from zraft.hooks.cleanup_settings import new_debt
+from zraft.hooks.programs import RunContext, hook_settings, run_order
 from zraft.job import bundled
 from zraft.job.checking.start_check import check_hooks
 
@@ -28,8 +29,10 @@ def load(place: Path, hooks: str, **env: str) -> config.Config:
         ("leader: {run: /a, mode: any}, follower: /b", True, True, True, 72_000),
         ("leader: {run: /a, mode: oneshot}, follower: {run: /b, on_failure: block}", True, True, True, 72_000),
         ("leader: {run: /a, mode: service}, follower: /b", True, False, True, 72_000),
-        ("leader: {run: /a}, stop: /b", False, False, None, 72_000),
-        ("leader: /a, follower: {run: /b, on_failure: retry}", False, False, None, 6_500),
+        ("leader: {run: /a}, stop: /b", False, False, False, 72_000),
+        ("leader: /a, follower: {run: /b, on_failure: retry}", False, False, True, 6_500),
+        ("leader: {run: /a, mode: any}, follower: {run: /b, on_failure: retry}", False, False, True, 6_500),
+        ("leader: {run: [IP, --oneshot]}, follower: {run: [IP]}", False, False, True, 6_500),
         ("leader: {run: /a, mode: service}, follower: {run: /b, on_failure: ignore}", False, False, False, 6_500),
         ("leader: {run: /a, mode: oneshot}, follower: {run: /b, on_failure: ignore}", False, False, True, 72_000),
         ("leader: /a, follower: {run: /b, on_failure: retry}, power_off: /c", True, True, True, 72_000),
@@ -45,15 +48,30 @@ def load(place: Path, hooks: str, **env: str) -> config.Config:
 def test_follower_hook_of_the_user_blocks_unless_it_opts_out(hooks, blocks, spares_daemon, lasting, handover_ms):
     hooks = hooks.replace("IP", "/usr/bin/env, zraft-floating-ip, 10.0.0.9/24")
     settings = hook_settings(load(bundled.DIRECTORY, hooks), "n1", {})
-    assert (settings.needs_clean_stop, settings.spares_daemon("follower")) == (blocks, spares_daemon)
-    assert (settings.lasting, settings.handover_ms) == (lasting, handover_ms)
+    assert (settings.cleanup.blocks, "follower" in settings.cleanup.before_signal) == (blocks, spares_daemon)
+    assert (settings.cleanup.is_lasting, settings.handover_ms) == (lasting, handover_ms)
 
 
 @pytest.mark.parametrize(
     ("follower", "blocks"), [("", True), (", follower: /c", True), (", follower: {run: /c, on_failure: retry}", False)]
 )
 def test_stop_hook_counts_as_the_follower_hook(follower, blocks):
-    assert hook_settings(load(bundled.DIRECTORY, f"leader: /a, stop: /b{follower}"), "n1", {}).blocks("stop") is blocks
+    settings = hook_settings(load(bundled.DIRECTORY, f"leader: /a, stop: /b{follower}"), "n1", {})
+    assert ("stop" in settings.cleanup.blocking) is blocks
+
+
+@pytest.mark.parametrize(
+    "others",
+    ["", ", stop: /c", ", follower: /b", ", follower: follower.sh", ", follower: {run: /b, on_failure: retry}"],
+)
+def test_hook_without_a_mode_behaves_as_any(others):
+    without, given = (
+        hook_settings(load(bundled.DIRECTORY, f"leader: {{run: /a{mode}}}{others}"), "n1", {})
+        for mode in ("", ", mode: any")
+    )
+    context = RunContext("leader", None, 3, "election", "n1", None, 1)
+    assert (without.cleanup, new_debt(without)) == (given.cleanup, new_debt(given))
+    assert run_order(without, "leader", 1, context) == run_order(given, "leader", 1, context)
 
 
 def test_default_script_with_a_new_command_is_the_users(tmp_path: Path) -> None:
@@ -65,33 +83,17 @@ def test_default_script_with_a_new_command_is_the_users(tmp_path: Path) -> None:
 
 @pytest.mark.processes
 @pytest.mark.parametrize(
-    ("script", "report", "waits"),
-    [
-        ("true", "ended", True),
-        ("exit 3", "ended", True),
-        ("sleep 600 &", "exited", True),
-        ("exec sleep 600", "started", False),
-    ],
+    ("script", "report"),
+    [("true", "ended"), ("exit 3", "ended"), ("sleep 600 &", "exited"), ("exec sleep 600", "started")],
 )
-def test_guard_withholds_its_proof_only_after_an_exit(guard, tmp_path: Path, script, report, waits) -> None:
-    guard.shell(1, "leader", script, office=lease(lasting=None))
+def test_guard_withholds_its_proof_until_the_cleanup_has_ended(guard, tmp_path: Path, script, report) -> None:
+    guard.shell(1, "leader", script, office=lease(lasting=True))
     guard.until(report, seq=1)
     guard.shell(2, "follower", f"until [ -e {tmp_path}/go ]; do sleep 0.02; done", follows=1)
     guard.until("started", seq=2)
-    if waits:
-        guard.never("released", 0.2)
-    else:
-        guard.until("released")
+    guard.never("released", 0.2)
     (tmp_path / "go").touch()
     guard.until("released")
-
-
-@pytest.mark.processes
-def test_guard_does_not_wait_for_a_stop_script_that_is_not_due(guard) -> None:
-    guard.shell(1, "leader", "true", office=lease(lasting=None))
-    guard.until("ended", seq=1)
-    guard.process.tell({"kind": "end"})
-    assert guard.until("released")["term"] == 3
 
 
 @pytest.mark.parametrize(

@@ -171,6 +171,12 @@ def test_each_setting_of_a_hook_is_compared_unless_a_node_lacks_it(tmp_path, fie
     assert drift.job_warning(answers) == ""
 
 
+@pytest.mark.parametrize(("mode", "warning"), [("any", ""), ("oneshot", "mode (any on n1 vs oneshot on n2)")])
+def test_hook_without_a_mode_equals_any(tmp_path, mode, warning):
+    found = drift.job_warning(pair_of(tmp_path, {}, {"leader": {"mode": mode}}))
+    assert warning in found and bool(found) == bool(warning)
+
+
 def test_outdated_stop_script_is_named(tmp_path):
     answers = pair_of(tmp_path, {"follower": {"run": ["/stop", "old"]}}, {"follower": {"run": ["/stop", "new"]}})
     assert "follower.command (n1 vs n2)" in drift.job_warning(answers)

@@ -144,7 +144,7 @@ def test_file_of_the_last_release_runs_its_script_as_before(here, monkeypatch):
     FILE.write_text(f"{FILE.read_text()}hooks:\n  leader: {here}/job\n")
     order = order_of(launch := up())
     assert (order["argv"], order["cwd"]) == ([f"{here}/job", "leader", "leader", "n1", "1"], f"{here}/.zraft")
-    assert "TOKEN" not in order["env"] and not order["is_service"]
+    assert "TOKEN" not in order["env"] and not order["ends_at_exit"]
     line = f"Leader hook: {here}/job; in {here}/.zraft; mode: not given; {summary.FILE_ARGUMENTS}"
     assert summary.start_lines(launch.settings) == [line]
 
@@ -291,7 +291,7 @@ def test_restart_and_stop_signal_are_saved_and_reach_the_guard():
     prepare(UpOptions(edit=scripts, directory=RUN), {}, lambda _: True).lock.release()
     assert (saved()["leader"]["on_success"], saved()["leader"]["stop_signal"]) == ("restart", "QUIT")
     order = order_of(up())
-    assert (order["is_service"], order["stop_signal"], order["daemon_within_ms"]) == (True, 3, 0)
+    assert (order["ends_at_exit"], order["stop_signal"], order["daemon_within_ms"]) == (True, 3, 0)
 
 
 @pytest.mark.parametrize(

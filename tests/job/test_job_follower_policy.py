@@ -33,7 +33,7 @@ def configured(place: Path, hooks: str, env: dict[str, str] | None = None) -> Co
 
 def wait_of(config: Config) -> tuple[bool, int]:
     settings = hook_settings(config, "n1", {})
-    return settings.needs_clean_stop, settings.handover_ms
+    return settings.cleanup.blocks, settings.handover_ms
 
 
 @pytest.mark.parametrize(

@@ -289,7 +289,7 @@ class ListGuard:
 
     def _end(self, reason: str, code: int) -> None:
         self.reports.append(ended(self._queue.active["seq"], reason) | {"exit_code": code})
-        self._queue.ended(RunEnd(code, is_done=reason == "exit", has_exited=reason == "exit"), 0)
+        self._queue.ended(RunEnd(code, is_done=reason == "exit"), 0)
 
     def renew(self, seq: int, deadline_ms: int | None, order: Iterable[NodeId], now_ms: float) -> None:
         self.renewed.append(deadline_ms)

@@ -86,7 +86,7 @@ def _rules(config: Config, event: str, settings: HookSettings) -> Iterator[str]:
         yield "restarted after an exit with 0" if program.restarts_on_success else _MODES[program.mode]
     yield "no timeout" if program.timeout_ms is None else f"timeout {_seconds(program.timeout_ms)}"
     if event == "follower" and settings.retries(event):
-        yield _FAILURES[OnFailure.BLOCK if settings.blocks(event) else OnFailure.RETRY]
+        yield _FAILURES[OnFailure.BLOCK if settings.cleanup.blocks else OnFailure.RETRY]
     elif on_failure := config.hooks.on_failure_of(event):
         yield _FAILURES[OnFailure(on_failure)]
     if event == "power_off":
@@ -138,15 +138,15 @@ def _wait_lines(config: Config, settings: HookSettings) -> Iterator[str]:
         yield "While the power-off hook fails, the job does not start (--on-power-off-failure block)."
         return
     termination_ms = settings.grace_ms + settings.kill_margin_ms
-    # `cleaner` is the event of the hook that stops the service, for which the next leader must allow time. Each
-    # share of the wait is a duration and its description.
-    if settings.cleaner is None:
+    hook = settings.cleanup.timed
+    # Each share of the wait is a duration and its description.
+    if hook is None:
         shares = [(termination_ms, "grace period, with a margin (--grace)")]
     else:
-        timeout_ms = settings.programs[settings.cleaner].timeout_ms or 0
-        setting = "--follower-timeout" if settings.cleaner == "follower" else f"hooks.{settings.cleaner}.timeout_ms"
+        timeout_ms = settings.programs[hook].timeout_ms or 0
+        setting = "--follower-timeout" if hook == "follower" else f"hooks.{hook}.timeout_ms"
         shares = [
-            (timeout_ms, f"{hook_name(settings.cleaner)} timeout ({setting})"),
+            (timeout_ms, f"{hook_name(hook)} timeout ({setting})"),
             (2 * termination_ms, "two grace periods, with margins (--grace)"),
         ]
     total_ms = waits_ms(settings)

@@ -15,35 +15,27 @@ import zlib
 from zraft.config.job.definition import Mode
 from zraft.hooks.debts import Debt
 from zraft.hooks.guard.script_lease import CLEANERS
-from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.programs import HookSettings
 from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, as_it_stood, on_the_way_to
 
 _CHECKSUMS = 1 << 20
 """The number of different checksums: enough to notice an edit, and too few to identify a password in the arguments."""
 
 
-def cleaners_of(settings: HookSettings) -> dict[str, Program]:
-    """Return the follower hook and the stop hook by event, in this order, if they run a command of the user."""
-    cleaners = {}
-    for event in CLEANERS:
-        program = settings.programs.get(event)
-        if program and program.own_command:
-            cleaners[event] = program
-    return cleaners
-
-
 def new_debt(settings: HookSettings) -> Debt:
     """Return the pending cleanup that a new run of the leader hook creates. Its `links` are not known yet."""
-    leader = settings.programs.get("leader")
-    cleaner = next(iter(cleaners_of(settings)), "")  # "follower", else "stop", else none.
-    is_oneshot = leader is not None and bool(leader.own_command) and leader.mode is Mode.ONESHOT
-    lacks_mode = leader is not None and bool(leader.own_command) and not leader.is_mode_given
-    if not (cleaner or is_oneshot or lacks_mode):
+    leader = settings.leader
+    hook = settings.cleanup.hook
+    is_own = leader.own_command is not None
+    if not (hook or (is_own and leader.mode is not Mode.SERVICE)):
         return Debt()
-    is_optional = settings.has_opted_out and not settings.retries("follower")
-    job = _checksum(settings, "leader")
-    cleanup = _checksum(settings, cleaner)
-    return Debt(job, cleaner, cleanup, is_lasting=is_oneshot, is_optional=is_optional)
+    return Debt(
+        job=_checksum(settings, "leader"),
+        cleaner=hook,
+        cleanup=_checksum(settings, hook),
+        is_lasting=is_own and leader.mode is Mode.ONESHOT,
+        is_optional="follower" in settings.programs and not settings.retries("follower"),
+    )
 
 
 def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[str, str]:
@@ -54,7 +46,7 @@ def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[
     """
     if event in CLEANERS and owed_links:
         return {SNAPSHOT: owed_links}
-    cleaners = cleaners_of(settings).values()
+    cleaners = [settings.programs[each] for each in settings.cleanup.own]
     if event != "leader" or not cleaners:
         return {}
     directories = []
@@ -68,7 +60,7 @@ def place_to_repair(settings: HookSettings, links: str) -> str:
 
     If the hook's command names no file, return its working directory.
     """
-    hook = next(iter(cleaners_of(settings).values()), None)
+    hook = settings.programs.get(settings.cleanup.hook)
     if hook is None:
         return ""
     cwd = hook.cwd or settings.cwd

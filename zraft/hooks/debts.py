@@ -40,7 +40,7 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
     cleanup: int = 0
     """A checksum of the definition of that cleanup hook."""
     is_lasting: bool = False
-    """Whether the run's effects outlast it: the hook is a oneshot, or has no mode and has exited with 0."""
+    """Whether the run's effects outlast it: the hook is a oneshot, or is no service and has exited with 0."""
     links: str = ""
     """Where the symbolic links pointed when the run started, as a snapshot of `zraft.system.links`."""
     has_failed: bool = False
@@ -118,7 +118,7 @@ class Debts:
             self._cleanup_ended(event.event, has_succeeded=result_of(event) is Result.SUCCEEDED)
 
     def script_exited(self) -> None:
-        """Record that the newest run, of a hook without a mode, has exited with 0."""
+        """Record that the newest run, of a hook that is no service, has exited with 0."""
         if self.owed and self.new.job:
             self.owed[-1] = replace(self.owed[-1], is_lasting=True)
 

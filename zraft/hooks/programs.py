@@ -10,7 +10,8 @@ import json
 import os
 import signal
 from collections.abc import Mapping
-from typing import Any
+from functools import cached_property
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -91,13 +92,13 @@ class Program(msgspec.Struct, frozen=True):
     """The user that runs the hook, in the form of `zraft.hooks.guard.protocol`; None for the user of the node."""
     cwd: str | None = None
     """Working directory; None for that of `HookSettings`."""
-    env: Mapping[str, str] = {}
+    env: Mapping[str, str] = frozendict()
     """Configured variables."""
     is_bundled: bool = False
     """Whether the hook is an unchanged default hook of zraft."""
     is_mode_given: bool = True
-    """Whether the hook has a mode. If not, `mode` is ``any``, but an exit may still mean that it started a service."""
-    path_env: Mapping[str, str] = {}
+    """Whether the user has chosen `mode`. If not, it is ``any``, and an exit that looks unintended gets a warning."""
+    path_env: Mapping[str, str] = frozendict()
     """The environment variables that put ``zraft`` on the hook's PATH."""
     addresses: Call | None = None
     """The floating IPs that a hook holds or removes, and the command behind them; None for any other hook."""
@@ -136,7 +137,64 @@ class Program(msgspec.Struct, frozen=True):
         return command.arguments[:1] == ("-c",) and has_pipeline("".join(command.arguments[1:2]))
 
 
-class HookSettings(msgspec.Struct, frozen=True):
+class CleanupRule(NamedTuple):
+    """Which hook undoes a run of the leader hook, and what waits for it. Hooks are named by their events.
+
+    At a shutdown, the stop hook takes the place of the follower hook.
+    """
+
+    own: tuple[str, ...]
+    """The cleanup hooks that run a command of the user; the follower hook comes first."""
+    blocking: tuple[str, ...]
+    """The hooks that must exit with 0 before the job counts as down."""
+    before_signal: tuple[str, ...]
+    """The hooks that run before zraft signals what the leader hook has left."""
+    is_lasting: bool
+    """Whether the effects of the leader hook last until a cleanup has ended."""
+    timed: str | None
+    """The hook whose timeout the wait for a lost host includes; None if it includes none."""
+
+    @classmethod
+    def of(cls, programs: Mapping[str, Program]) -> CleanupRule:
+        """Return the rule for these hooks. The follower hook's `on_failure` counts for the stop hook too."""
+        leader = programs.get("leader", _NO_HOOK)
+        follower = programs.get("follower", _NO_HOOK)
+        present = tuple(event for event in CLEANERS if event in programs)
+        own = tuple(event for event in present if programs[event].own_command)
+        if "power_off" in programs:
+            blocking = present
+        else:
+            blocking = () if leader.is_bundled or follower.on_failure in _OPT_OUTS else own
+        may_start_service = "leader" in programs and leader.mode is not Mode.SERVICE
+        before_signal = blocking if may_start_service else ()
+        is_oneshot = leader.mode is Mode.ONESHOT
+        is_pair = may_start_service and not (leader.is_bundled or follower.is_bundled)
+        timed = present if is_oneshot or "follower" in blocking or before_signal else ()
+        return cls(
+            own=own,
+            blocking=blocking,
+            before_signal=before_signal,
+            is_lasting=is_oneshot or is_pair or "follower" in blocking,
+            # Only one of them runs, so the longer timeout is enough.
+            timed=max(timed, key=lambda event: programs[event].timeout_ms or 0, default=None),
+        )
+
+    @property
+    def hook(self) -> str:
+        """The user's hook that undoes a run: ``follower``, or else ``stop``; empty if there is neither."""
+        return next(iter(self.own), "")
+
+    @property
+    def blocks(self) -> bool:
+        """Whether the follower hook blocks."""
+        return "follower" in self.blocking
+
+
+_NO_HOOK = Program(("",), is_bundled=True)
+"""Stands for a hook that is not configured. Like a sample, it does nothing."""
+
+
+class HookSettings(msgspec.Struct, frozen=True, dict=True):
     """What a node must know about its hooks. Holds only plain values, so that the simulator can use it."""
 
     node: NodeId
@@ -180,40 +238,25 @@ class HookSettings(msgspec.Struct, frozen=True):
         """Whether there is a `power_off` hook. The configuration then has a follower hook too."""
         return "power_off" in self.programs
 
-    def blocks(self, event: str) -> bool:
-        """Return whether the job counts as down only once the hook of this event has exited with 0.
-
-        The follower hook's `on_failure` decides that for the stop hook too.
-        """
-        if event not in CLEANERS or event not in self.programs:
-            return False
-        is_users = self.has_script and self.programs[event].own_command is not None
-        return self.has_power_off or (is_users and not self.has_opted_out)
+    @cached_property
+    def cleanup(self) -> CleanupRule:
+        """How the job is stopped."""
+        return CleanupRule.of(self.programs)
 
     @property
-    def has_opted_out(self) -> bool:
-        """Whether the follower hook's `on_failure` keeps it from blocking."""
-        follower = self.programs.get("follower")
-        return follower is not None and follower.on_failure in _OPT_OUTS and not self.has_power_off
-
-    @property
-    def needs_clean_stop(self) -> bool:
-        """Whether the follower hook `blocks`."""
-        return self.blocks("follower")
-
-    def spares_daemon(self, event: str) -> bool:
-        """Return whether the hook of this event runs before zraft signals what the leader hook has left."""
-        return self.blocks(event) and "leader" in self.programs and self.programs["leader"].mode is not Mode.SERVICE
+    def leader(self) -> Program:
+        """The leader hook, or one that does nothing."""
+        return self.programs.get("leader", _NO_HOOK)
 
     @property
     def has_script(self) -> bool:
         """Whether there is a leader hook other than the bundled one."""
-        return "leader" in self.programs and not self.programs["leader"].is_bundled
+        return not self.leader.is_bundled
 
     @property
     def restart_policy(self) -> RestartPolicy:
         """What follows an exit of the leader hook."""
-        leader = self.programs.get("leader") or Program(())
+        leader = self.leader
         return RestartPolicy(
             mode=leader.mode,
             on_failure=leader.on_failure,
@@ -235,41 +278,13 @@ class HookSettings(msgspec.Struct, frozen=True):
         return host_of(endpoint) if endpoint else ""
 
     @property
-    def lasting(self) -> bool | None:
-        """Whether the effects of the leader hook last until a cleanup has ended.
-
-        None for a hook without a mode whose follower hook does not block: its effects last if it exits by itself.
-        """
-        if self.needs_clean_stop:
-            return True
-        user_events = {event for event, program in self.programs.items() if not program.is_bundled}
-        leader = self.programs.get("leader")
-        lacks_mode = leader is not None and "leader" in user_events and not leader.is_mode_given
-        if lacks_mode and user_events & {*CLEANERS}:
-            return None
-        return leader is not None and leader.mode is Mode.ONESHOT
-
-    @property
     def handover_ms(self) -> int:
         """How long hooks of this node can have effects after the next leader has won, by this node's clock."""
         span = self.yield_after_ms + self.grace_ms + self.kill_margin_ms
-        if self.cleaner is not None:
+        if self.cleanup.timed is not None:
             # The effects last until a cleanup hook has undone them, and that hook may have to be killed too.
-            span += (self.programs[self.cleaner].timeout_ms or 0) + self.grace_ms + self.kill_margin_ms
+            span += (self.programs[self.cleanup.timed].timeout_ms or 0) + self.grace_ms + self.kill_margin_ms
         return span
-
-    @property
-    def cleaner(self) -> str | None:
-        """The event of the cleanup hook that `handover_ms` allows time for; None if it allows for none.
-
-        `follower` and `stop` never both run, so this is the one with the longer timeout.
-        """
-        leader = self.programs.get("leader")
-        is_oneshot = leader is not None and leader.mode is Mode.ONESHOT
-        if not (is_oneshot or self.needs_clean_stop or self.spares_daemon("stop")):
-            return None
-        cleaners = [event for event in CLEANERS if event in self.programs]
-        return max(cleaners, key=lambda event: self.programs[event].timeout_ms or 0, default=None)
 
 
 def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, str]) -> HookSettings:
@@ -383,10 +398,13 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         "follows": follows,
         "afterwards": None,
         "retries": settings.retries(event),
-        "is_service": event == "leader" and program.is_service,
+        "needs_clean_stop": ("follower" if event == "leader" else event) in settings.cleanup.blocking,
+        "exit_code_stands": event in settings.cleanup.blocking,
+        "spares_daemon": event in settings.cleanup.before_signal,
+        "signal_to": program.signal_to,
     }
-    _add_cleanup_rules(order, settings, event)
-    _add_signals(order, program)
+    if program.stop_signal != signal.SIGTERM:
+        order["stop_signal"] = program.stop_signal
     _add_exit_rules(order, settings, event)
     if program.addresses is None:
         return order
@@ -404,31 +422,11 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
     )
 
 
-def _add_cleanup_rules(order: RunOrder, settings: HookSettings, event: str) -> None:
-    """Say whether the job counts as down only after a successful cleanup, and whether its daemon lives until then."""
-    if settings.blocks("follower" if event == "leader" else event):
-        order["needs_clean_stop"] = True
-    if settings.blocks(event):
-        order["exit_code_stands"] = True
-    if settings.spares_daemon(event):
-        order["spares_daemon"] = True
-
-
-def _add_signals(order: RunOrder, program: Program) -> None:
-    """Say which signal stops the hook, and which of its processes get it first."""
-    if program.signal_to is SignalTo.GROUP:
-        order["signals_group"] = True
-    if program.signal_to is SignalTo.MAIN:
-        order["signals_main"] = True
-    if program.stop_signal != signal.SIGTERM:
-        order["stop_signal"] = program.stop_signal
-
-
 def _add_exit_rules(order: RunOrder, settings: HookSettings, event: str) -> None:
     """Say what becomes of the processes that the hook leaves at its exit."""
     program = settings.programs[event]
+    order["ends_at_exit"] = event == "power_off" or (event == "leader" and program.is_service)
     if event == "power_off":  # Its exit is its result. A process that it has left, such as an SSH master, is ended.
-        order["is_service"] = True
         order["daemon_within_ms"] = 0
     if event == "leader" and program.mode is Mode.SERVICE:
         order["daemon_within_ms"] = settings.restart_policy.daemon_within_ms
@@ -473,8 +471,7 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
 
 def _stop_setting(program: Program, stop_grace_ms: int) -> str:
     """Return the JSON that tells a ``zraft-floating-ip`` in the hook how to stop its command."""
-    receivers = "signals_main" if program.signal_to is SignalTo.MAIN else "signals_group"
-    setting = {receivers: True, "stop_signal": program.stop_signal}
+    setting = {"signal_to": program.signal_to, "stop_signal": program.stop_signal}
     if stop_grace_ms:
         setting["stop_grace_ms"] = stop_grace_ms
     return json.dumps(setting)

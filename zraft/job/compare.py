@@ -18,7 +18,7 @@ from msgspec.structs import asdict
 
 from zraft.config import HookCheck, HookProgram, Hooks
 from zraft.config.effective import Report, Setting
-from zraft.config.job.definition import Command, Job, ShellLine, settings_in
+from zraft.config.job.definition import Command, Job, Mode, ShellLine, settings_in
 from zraft.config.places import RUN_DIRECTORY
 from zraft.config.schema import PROGRAMS
 from zraft.config.up_options import DEFAULT_OF_UP
@@ -130,7 +130,9 @@ class _Host(NamedTuple):
         job = reported_job(report)
         # The other hooks have the job's general timeout, unless the reported values name their own.
         timeouts = {f"{event}.timeout_ms": job.timeout_ms for event in job.scripts if event not in ("leader", "check")}
-        return cls(timeouts | reported_values(report) | {"release": report.release or UNKNOWN}, report.file)
+        values = timeouts | reported_values(report)
+        mode = {"leader.mode": values.get("leader.mode") or Mode.ANY}
+        return cls(values | mode | {"release": report.release or UNKNOWN}, report.file)
 
 
 def differences(reports: Mapping[NodeId, Report]) -> Iterator[Difference]:
@@ -175,7 +177,7 @@ def _group_text(aspect: str, group: Sequence[NodeId], report: Report) -> str:
     shown = {"release": report.release, "grace": f"{job.grace_ms / 1_000:g} s"}
     shown["stop_grace"] = "none" if job.stop_grace_ms is None else f"{job.stop_grace_ms / 1_000:g} s"
     if job.leader is not None:
-        shown["mode"] = job_mode(job) or "none"
+        shown["mode"] = job_mode(job) or Mode.ANY
     names = " ".join(group)
     return f"{shown[aspect]} on {names}" if aspect in shown else names
 

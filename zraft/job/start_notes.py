@@ -84,7 +84,7 @@ def scripts_behind_link(settings: Config) -> list[str]:
     cleanup_hooks = [each for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
     if job.leader is None or not bundled.is_own(job.leader) or not cleanup_hooks:
         return []
-    if bundled.job_mode(job) not in (None, Mode.ONESHOT):
+    if bundled.job_mode(job) is Mode.SERVICE:
         return []
     harm = "After a switch of that link, the new release's follower hook would have to stop the old service."
     for hook in (*cleanup_hooks, job.leader):

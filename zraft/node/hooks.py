@@ -2,7 +2,6 @@
 
 import math
 import os
-import signal
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -54,7 +53,7 @@ def new_scheduler(
         logger.warning(
             "{} records of earlier hook runs cannot be read; assuming that a cleanup is pending", past.unreadable
         )
-    rebooted = rebooted_term(config.data_directory(node_id), term, is_needed=settings.needs_clean_stop)
+    rebooted = rebooted_term(config.data_directory(node_id), term, is_needed=settings.cleanup.blocks)
     rebooted = rebooted if past.term <= rebooted else 0
     scheduler = HookScheduler(
         replace(settings, interrupted=past.interrupted, debts=past.debts, rebooted_term=rebooted, job_term=past.term)
@@ -74,12 +73,8 @@ def take_over(past: PreviousRuns, settings: HookSettings, publisher: Publisher, 
     """Publish what the previous guard did alone, and have the new one end what may be left of the last job."""
     publish_late(past.late, settings, publisher)
     if past.may_have_strays:
-        leader = settings.programs.get("leader")
-        ending = {
-            "stop_signal": signal.SIGTERM if leader is None else leader.stop_signal,
-            "grace_ms": settings.grace_ms,
-        }
-        guard.tell({"kind": "strays", **ending, "after_cleanup": settings.spares_daemon("follower")})
+        ending = {"stop_signal": settings.leader.stop_signal, "grace_ms": settings.grace_ms}
+        guard.tell({"kind": "strays", **ending, "after_cleanup": "follower" in settings.cleanup.before_signal})
 
 
 def publish_late(reports: Iterable[LateReport], settings: HookSettings, publisher: Publisher) -> None:

@@ -317,8 +317,8 @@ class SimulatedGuard:
         self._started_ms = self._clock.now_ms()
         self._stubborn = self._random.random() < STUBBORN_SHARE
         if order["event"] == "leader":
-            # "office" describes the script lease. The job is lasting if its effects outlive the leader hook.
-            lasting = bool(order["office"] and order["office"]["lasting"])
+            # The guarantee covers effects that outlive the leader hook only if the lease has time for their cleanup.
+            lasting = order.get("needs_clean_stop", False) or self._checker.plan.leader_mode == Mode.ONESHOT
             self._scripts.started(self, self._node, int(order["env"]["ZRAFT_FENCING_TOKEN"]), lasting=lasting)
         self._report({"kind": "started", "seq": order["seq"], "pid": 1})
         self._play(order)
@@ -379,7 +379,7 @@ class SimulatedGuard:
             return STALE
         self._checker.daemon_ended()
         self._report(self._parked_report)
-        self._queue.parked_ended(RunEnd(0, has_exited=True), self._clock.now_ms())
+        self._queue.parked_ended(RunEnd(0), self._clock.now_ms())
         return self._turn()
 
     def _end(self, order: RunOrder | None, why: str, grace_ms: int) -> object:
@@ -427,7 +427,7 @@ class SimulatedGuard:
         signal = None if by_itself else 15  # SIGTERM
         result = {"exit_code": exit_code, "signal": signal, "duration_ms": self._lasted_ms, **more}
         self._end_report = {"kind": "ended", "seq": order["seq"], **result, "reason": why, "late_ms": 0}
-        self._queue.ended(RunEnd(exit_code, is_done=by_itself, has_exited=by_itself), now_ms)
+        self._queue.ended(RunEnd(exit_code, is_done=by_itself), now_ms)
         return self._turn()
 
     def _finish_run(self) -> None:

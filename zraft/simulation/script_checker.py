@@ -103,7 +103,7 @@ class ScriptChecker:
         if event == "leader":
             if exit_code != 0 or plan.leader_mode == "service":
                 self.serving_term = 0
-            if plan.leader_mode == "oneshot" or (plan.leader_mode is None and exit_code is not None):
+            if plan.leader_mode != "service":
                 self._release_from = inf  # The hook may have left effects, so a cleanup is due.
         elif event == "leader_changed":
             self.has_failed_to_follow = exit_code != 0

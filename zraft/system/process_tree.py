@@ -9,7 +9,7 @@ import signal
 from collections.abc import Container, Mapping, Sequence
 from enum import StrEnum, auto
 from math import inf
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from zraft.system import family, procfs
 from zraft.system.clock import boot_ms
@@ -47,11 +47,13 @@ class SignalTo(StrEnum):
     """
 
     @classmethod
-    def of(cls, order: Mapping[str, object]) -> SignalTo:
-        """Return what the order of a keeper or of an address holder asks for."""
-        if order.get("signals_main"):
-            return cls.MAIN
-        return cls.GROUP if order.get("signals_group") else cls.ALL
+    def of(cls, order: Mapping[str, Any]) -> SignalTo:
+        """Return what the order of a keeper or of an address holder asks for.
+
+        After an installation, a running node of 0.22 starts these programs of this version, with a flag for each value.
+        """
+        flagged = (each for each in (cls.MAIN, cls.GROUP) if order.get(f"signals_{each}"))
+        return cls(order.get("signal_to") or next(flagged, cls.ALL))
 
 
 class Exit(NamedTuple):

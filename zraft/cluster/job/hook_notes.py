@@ -75,7 +75,7 @@ def has_failover_note(settings: Config) -> bool:
     job = Job.of(settings.hooks)
     if not bundled.is_own(job.leader):
         return False
-    return bundled.job_mode(job) is Mode.ONESHOT or hook_settings(settings, "", {}).cleaner is not None
+    return bundled.job_mode(job) is Mode.ONESHOT or hook_settings(settings, "", {}).cleanup.timed is not None
 
 
 def _failover_notes(settings: Config, above_ms: float) -> list[str]:

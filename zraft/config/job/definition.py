@@ -215,7 +215,7 @@ class Job(msgspec.Struct, frozen=True):
 
 
 def mode_of(leader: Hook, *, is_new_job: bool = False, has_follower: bool = False) -> Mode | None:
-    """Return the mode of a leader hook; None if nothing says whether it is a service, or only starts one.
+    """Return the mode of a leader hook; None if nothing gives one, so that it behaves as ``any``.
 
     `is_new_job` says that ``-- CMD`` gives the script right now, and `has_follower` that the user has a follower hook.
     """

@@ -20,7 +20,7 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from zraft.config.job.definition import Arguments, Check, Command, Hook, Job, ShellLine, mode_of
+from zraft.config.job.definition import Arguments, Check, Command, Hook, Job, Mode, ShellLine, mode_of
 from zraft.config.schema import Hooks
 from zraft.floating_ip.command_line import ON_PATH, Call
 
@@ -183,9 +183,8 @@ class JobEdit(msgspec.Struct, frozen=True):
         # The configuration has the mode as plain text, and not as a `Mode`.
         new = replace(new, **_given(mode=mode and str(mode), on_success=self.on_success), **signals)
         follower = _hook(job.follower, self.follower)
-        if is_given and old is not None and _mode(new, follower) != _mode(old, job.follower):
-            return _reset(new, _MODE_SETTINGS)
-        return new
+        is_same_mode = old is None or (_mode(new, follower) or Mode.ANY) == (_mode(old, job.follower) or Mode.ANY)
+        return _reset(new, _MODE_SETTINGS) if is_given and not is_same_mode else new
 
     def _follower(self, job: Job, leader: Hook | None) -> Hook | None:
         new = _hook(job.follower, self.follower)

@@ -148,8 +148,8 @@ def parts(settings: HookSettings) -> list[Part]:
     """Return the parts that add up to `HookSettings.handover_ms`."""
     end = [Part("grace", settings.grace_ms), Part("kill margin", settings.kill_margin_ms)]
     found = [Part("yield after", settings.yield_after_ms), *end]
-    if settings.cleaner is not None:
-        found += [Part(settings.cleaner, settings.programs[settings.cleaner].timeout_ms or 0), *end]
+    if (hook := settings.cleanup.timed) is not None:
+        found += [Part(hook, settings.programs[hook].timeout_ms or 0), *end]
     assert sum(part.ms for part in found) == settings.handover_ms, "the parts do not add up to handover_ms"
     return found
 

@@ -66,7 +66,7 @@ class CheckSettings(msgspec.Struct, frozen=True):
     fall: int
     """Number of failures in a row that make a fit node unfit."""
     user: Mapping[str, Any] | None = None
-    env: Mapping[str, str] = {}
+    env: Mapping[str, str] = frozendict()
     """The configured environment variables. Like `user`, they come from `ScriptEnvironment`."""
     is_required: bool = False
     """Whether an unfit node must not start the job even as the last resort."""

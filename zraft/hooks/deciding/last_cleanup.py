@@ -9,7 +9,6 @@ long enough. No I/O.
 
 from collections.abc import Iterable
 
-from zraft.hooks.cleanup_settings import cleaners_of
 from zraft.hooks.deciding.leftovers import START_IT_ELSEWHERE
 from zraft.hooks.programs import HookSettings
 from zraft.raft.types import Term
@@ -41,9 +40,9 @@ class LastCleanup:
 
     def use(self, settings: HookSettings) -> None:
         """Watch the cleanup hooks of these settings. The warning about a hook ends with its removal."""
-        self._cleaners = cleaners_of(settings)
+        self._cleaners = settings.cleanup.own
         self._timeouts_ms = {event: settings.programs[event].timeout_ms or 0 for event in self._cleaners}
-        self._blocks = settings.needs_clean_stop
+        self._blocks = settings.cleanup.blocks
         if self._timed_out not in self._cleaners:
             self._timed_out = ""
 

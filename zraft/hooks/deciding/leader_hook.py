@@ -10,7 +10,7 @@ from zraft.hooks.deciding.last_run import LastRun, ending
 from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.deciding.lifecycle import Lifecycle, RunEnded, State
 from zraft.hooks.deciding.ordered_runs import OrderedRun
-from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.programs import HookSettings
 from zraft.hooks.restart_policy import OnFailure, Outcome
 from zraft.hooks.running.guard_reports import Ended, Exited, Failed, RunReport
 from zraft.wire.script_exit import Result
@@ -28,7 +28,7 @@ class LeaderHook:
     def __init__(self, settings: HookSettings, life: Lifecycle) -> None:
         self._settings = settings
         self._life = life
-        self.last = LastRun(settings.programs.get("leader") or Program(("",)), settings.restart_policy)
+        self.last = LastRun(settings.leader, settings.restart_policy)
         """The newest run. Its `course` has the run's number, and says whether the run is ready."""
         self.leftovers = Leftovers()
         """The processes that have outlived their hook, and the number of the newest lost run."""
@@ -48,14 +48,14 @@ class LeaderHook:
         """
         if self._settings.programs["leader"].mode is Mode.ONESHOT:
             return True
-        if self._settings.spares_daemon("follower"):
+        if "follower" in self._settings.cleanup.before_signal:
             return self.awaits("follower")
         return self._life.state is State.SERVING and self.last.has_done_its_work and not self.leftovers.has_processes
 
     def awaits(self, cleanup: str) -> bool:
         """Return whether the hook has exited with 0, and what it has left gets no signal before this cleanup hook."""
         has_launched = self._life.state is State.SERVING and self.last.has_done_its_work
-        return has_launched and self._settings.spares_daemon(cleanup)
+        return has_launched and cleanup in self._settings.cleanup.before_signal
 
     def reported(self, run: OrderedRun, report: RunReport, now_ms: float, *, is_current: bool) -> str:
         """Handle a report about any hook; return its last line of output if it has ended without success.

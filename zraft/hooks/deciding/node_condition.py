@@ -79,7 +79,7 @@ class ConditionTracker:
         retirement: Retirement,
     ) -> None:
         self._settings = settings
-        self._has_blocking_hook = settings.needs_clean_stop
+        self._has_blocking_hook = settings.cleanup.blocks
         self._life = life
         self._runs = runs
         self._cleanups = cleanups

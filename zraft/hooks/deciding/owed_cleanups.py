@@ -9,7 +9,7 @@ run. The node is the *holder* while it has the script lease; the newest debt is 
 
 from msgspec.structs import replace
 
-from zraft.hooks.cleanup_settings import cleaners_of, new_debt, place_to_repair
+from zraft.hooks.cleanup_settings import new_debt, place_to_repair
 from zraft.hooks.debts import Debt, Debts
 from zraft.hooks.deciding.lifecycle import Lifecycle
 from zraft.hooks.guard.script_lease import CLEANERS
@@ -23,16 +23,17 @@ class Cleanups:
 
     def __init__(self, settings: HookSettings, life: Lifecycle) -> None:
         self._settings = settings
-        self._are_of_earlier_boot = settings.needs_clean_stop and settings.rebooted_term > 0
+        self._are_of_earlier_boot = settings.cleanup.blocks and settings.rebooted_term > 0
         self._life = life
         self.debts = Debts(new_debt(settings), settings.debts, ignores_failures=not settings.retries("follower"))
-        self.is_excused = settings.has_opted_out and bool(self.debts.owed) and not settings.interrupted
+        has_opted_out = settings.has_script and bool(settings.cleanup.own) and not settings.cleanup.blocking
+        self.is_excused = has_opted_out and bool(self.debts.owed) and not settings.interrupted
         """Whether the earlier job counts as down, although its cleanup has not succeeded: the hook no longer blocks."""
         if self.debts.lost:
             self.is_excused = settings.rebooted_term > 0  # The host counts as powered off.
         if self.is_excused:
             self.debts.lost = []
-        self.has_hook = "follower" in cleaners_of(settings)
+        self.has_hook = "follower" in settings.cleanup.own
         """Whether there is a follower hook that does more than the bundled one, or than removing floating IPs."""
 
     @property
@@ -60,15 +61,10 @@ class Cleanups:
         """Return where a cleanup is owed for runs before the newest one, as `place_to_repair` names it."""
         return [place_to_repair(self._settings, each.links) for each in self.debts.owed[:-1]]
 
-    @property
-    def _lasts_after_exit(self) -> bool:
-        """Whether a leader hook that is no oneshot has started a service if it exits with 0."""
-        return self._settings.spares_daemon("follower") or not self._settings.programs["leader"].is_mode_given
-
     def follow(self, event: HookEvent, *, has_leader_hook_succeeded: bool) -> HookEvent:
         """Update the debts from a `hook` event; return the event with the debts that it must record."""
         self.debts.observe(event)
-        if event.event == "leader" and has_leader_hook_succeeded and self._lasts_after_exit:
+        if event.event == "leader" and has_leader_hook_succeeded:
             self.debts.script_exited()
         end = ScriptExit.of_event(event)
         self._are_of_earlier_boot &= event.event != "leader"

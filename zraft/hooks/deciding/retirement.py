@@ -5,7 +5,6 @@ script lease (`LeaseHolder.must_end_term`). It keeps the old hooks until no run 
 pending cleanup is a `Debt`. See step 14 in `guarantee`.
 """
 
-from zraft.hooks.cleanup_settings import cleaners_of
 from zraft.hooks.deciding.lifecycle import Lifecycle
 from zraft.hooks.deciding.ordered_runs import OrderedRuns
 from zraft.hooks.deciding.owed_cleanups import Cleanups
@@ -32,7 +31,7 @@ class Retirement:
     @property
     def needs_stop_hook(self) -> bool:
         """Whether the old job has no follower hook of the user, so that its stop hook must undo it."""
-        return self.successor is not None and self._debts.new.cleaner == "stop"
+        return self.successor is not None and self._settings.cleanup.hook == "stop"
 
     @property
     def awaits_stop_hook(self) -> bool:
@@ -76,6 +75,6 @@ class Retirement:
         new = self.successor
         if new is None:
             return False
-        is_repair = new.programs.get("leader") == old.programs.get("leader") and bool(cleaners_of(new))
+        is_repair = new.programs.get("leader") == old.programs.get("leader") and bool(new.cleanup.own)
         has_same_hook = new.programs.get("follower") == old.programs.get("follower")
-        return is_repair or (old.has_opted_out and (has_same_hook or not old.retries("follower")))
+        return is_repair or (not old.cleanup.blocking and (has_same_hook or not old.retries("follower")))

@@ -388,7 +388,7 @@ class HookScheduler:
         self.life.term = served_term  # So the new job needs a later term, with a lease of its own.
         self.node_condition.continue_after(before)
         self.life.advance(Observed(now_ms))
-        is_awaited = self.cleanups.debts.owed and (new.needs_clean_stop or new.blocks("stop"))
+        is_awaited = self.cleanups.debts.owed and new.cleanup.blocking
         orders: list[ScriptOrder] = [] if is_awaited else [{"kind": "forget"}]
         if has_cleaned_up and new.programs.get("follower") == old.programs.get("follower"):
             self.role_hooks.has_tried_cleanup = True

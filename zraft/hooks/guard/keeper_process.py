@@ -247,12 +247,11 @@ class ActiveRun:
         final = self._final_report
         if final is None:  # Only the keeper could have told whether a process has escaped.
             is_unknown = family.knows_only_groups()
-            return RunEnd(has_exited=self.has_exited, was_interrupted=self.was_interrupted, has_escaped=is_unknown)
+            return RunEnd(was_interrupted=self.was_interrupted, has_escaped=is_unknown)
         has_failed = final["kind"] == "failed"
         return RunEnd(
             exit_code=final["exit_code"],
             is_done=final.get("reason") == "exit" and not self.was_interrupted,
-            has_exited=self.has_exited,
             has_failed=has_failed,
             # A failure without an exit code is a passing shortage, as of memory, so another try may succeed.
             lacked=final["reason"] if has_failed and final["exit_code"] is None and self._end_reason is None else None,

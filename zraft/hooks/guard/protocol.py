@@ -1,32 +1,29 @@
 """The protocol between node, guard and keeper: one JSON object per line, over two pipes.
 
 A reader can skip an invalid line and continue with the next, and people can read the lines with ``strace``. The guard
-must start fast, so this module uses only the standard library. Every message has a `kind`. Its other fields are exactly
+must start fast, so this module needs no other library. Every message has a `kind`. Its other fields are exactly
 those of the tables; any other message is rejected as a whole.
 
 Orders, from the node to the guard. Times are in milliseconds of `zraft.system.clock`:
 
 =======  =====================================================================================================
 run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, office, follows, afterwards, retries,
-         is_service, daemon_within_ms, signals_group, signals_main, stop_signal, ends_at_failure,
-         names_programs, needs_clean_stop, spares_daemon, exit_code_stands:
-         run `argv` once no earlier hook is left. These may be null: `user` (the user
+         ends_at_exit, daemon_within_ms, signal_to, stop_signal, ends_at_failure, names_programs, needs_clean_stop,
+         spares_daemon, exit_code_stands: run `argv` once no earlier hook is left. These may be null: `user` (the user
          of the node), `timeout_ms`, and `follows`, the ``leader`` run that this run cleans up after. The following
          belong to ``leader`` runs, and are null for all others. `deadline_ms`: when the script lease ends. `office`:
          the script lease, with its term, two secrets of 32 bytes in hex (released, died), and lasting: whether the
-         effects of the hook outlast it, or null if they do once it has exited by itself. `afterwards`: a whole run
+         effects of the hook outlast it. `afterwards`: a whole run
          order without ZRAFT_REASON, for the cleanup that the guard starts by itself when the deadline passes or the
          node dies. These may be left out: `retries`, whether this run is repeated if it fails, so that a lease waits
-         for the retries of its cleanup; `is_service`, whether the exit of the hook ends its other processes, unless
-         it exits with 0 before `daemon_within_ms`; `signals_main`, whether a process is signalled only once its parent
-         has exited; `signals_group`, the same, except that the signal passes through all shells;
-         `stop_signal`, the number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with
-         an error soon ends the other processes; and `names_programs`, which asks for the field
-         `programs` in reports. With `needs_clean_stop`, the lease of a ``leader`` run is released
-         only after a cleanup has succeeded, and the peers get signs of life meanwhile. A cleanup with that
-         field must succeed before the lease that it closes is released. A cleanup with `spares_daemon` runs before the
-         processes of a leader hook that has exited with 0 get their signal. With `exit_code_stands`, a hook that has
-         exited with 0 has succeeded, even if processes of it run into the timeout
+         for the retries of its cleanup; `ends_at_exit`, whether the exit of the hook ends its other processes, unless
+         it exits with 0 before `daemon_within_ms`; `signal_to`, a `SignalTo`, by default ``all``; `stop_signal`, the
+         number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with an error soon ends the other
+         processes; and `names_programs`, which asks for the field `programs` in reports. With `needs_clean_stop`, the
+         lease of a ``leader`` run is released only after a cleanup has succeeded, and the peers get signs of life
+         meanwhile. A cleanup with that field must succeed before the lease that it closes is released. A cleanup with
+         `spares_daemon` runs before the processes of a leader hook that has exited with 0 get their signal. With
+         `exit_code_stands`, a hook that has exited with 0 has succeeded, even if processes of it run into the timeout
 renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to the deadline, or remove the deadline
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
 end      no fields: end the leader hook and its lease, and drop a waiting ``leader`` run
@@ -92,6 +89,8 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any, Literal, NotRequired, TypedDict
 
+from zraft.system.process_tree import SignalTo
+
 Message = dict[str, Any]
 """An order or report: `kind` and its fields."""
 
@@ -104,8 +103,8 @@ class LeaseClaim(TypedDict):
     """The secret that proves that the lease has ended."""
     died: str
     """The secret that proves that the node has exited too."""
-    lasting: bool | None
-    """Whether the hook's effects outlast it; None if they do once it has exited by itself."""
+    lasting: bool
+    """Whether the hook's effects outlast it."""
 
 
 class RunOrder(TypedDict):
@@ -125,10 +124,9 @@ class RunOrder(TypedDict):
     follows: int | None
     afterwards: RunOrder | None
     retries: NotRequired[bool]
-    is_service: NotRequired[bool]
+    ends_at_exit: NotRequired[bool]
     daemon_within_ms: NotRequired[int]
-    signals_group: NotRequired[bool]
-    signals_main: NotRequired[bool]
+    signal_to: NotRequired[SignalTo]
     stop_signal: NotRequired[int]
     ends_at_failure: NotRequired[bool]
     names_programs: NotRequired[bool]
@@ -171,18 +169,19 @@ _NICE = range(-20, 20)
 _LEADER_ONLY_FIELDS = ("deadline_ms", "office", "afterwards")
 """Fields that only ``leader`` runs have."""
 SCRIPT_OPTIONS = (
-    "is_service",
+    "ends_at_exit",
     "daemon_within_ms",
-    "signals_group",
-    "signals_main",
+    "signal_to",
     "stop_signal",
     "ends_at_failure",
     "names_programs",
     "exit_code_stands",
 )
 """The optional fields of a run that the guard passes on to the keeper."""
+_OF_0_22 = ("is_service", "signals_group", "signals_main")
+"""What a guard of 0.22 sends its keepers in place of `ends_at_exit` and `signal_to`."""
 _OPTIONAL_IN_REPORTS = ("links", "cut_short", "daemon_exit", "needed_sigkill", "ended_leftovers")
-_OPTIONAL = {"retries", "needs_clean_stop", "spares_daemon", *SCRIPT_OPTIONS, *_OPTIONAL_IN_REPORTS}
+_OPTIONAL = {"retries", "needs_clean_stop", "spares_daemon", *SCRIPT_OPTIONS, *_OF_0_22, *_OPTIONAL_IN_REPORTS}
 """Fields that may be left out."""
 HOLDER_CHANNEL = "_ZRAFT_REPORTS"
 """If a run has this variable, the keeper sets it to the descriptor of a pipe for `HOLDER_REPORTS`."""
@@ -256,12 +255,8 @@ def _is_user_or_null(value: object) -> bool:
     return value is None or _has({"uid": _is_integer, "gid": _is_integer, "groups": _is_pids}, value)
 
 
-def _is_flag_or_null(value: object) -> bool:
-    return value is None or _is_flag(value)
-
-
 def _is_lease_or_null(value: object) -> bool:
-    fields = {"term": _is_integer, "released": _is_secret, "died": _is_secret, "lasting": _is_flag_or_null}
+    fields = {"term": _is_integer, "released": _is_secret, "died": _is_secret, "lasting": _is_flag}
     return value is None or _has(fields, value)
 
 
@@ -363,10 +358,9 @@ ORDERS: Kinds = {
         "needs_clean_stop": _is_flag,
         "spares_daemon": _is_flag,
         "exit_code_stands": _is_flag,
-        "is_service": _is_flag,
+        "ends_at_exit": _is_flag,
         "daemon_within_ms": _is_integer,
-        "signals_group": _is_flag,
-        "signals_main": _is_flag,
+        "signal_to": tuple(SignalTo).__contains__,
         "stop_signal": _is_integer,
         "ends_at_failure": _is_flag,
         "names_programs": _is_flag,
@@ -406,6 +400,7 @@ KEEPER_ORDERS: Kinds = {
     "run": {
         **{name: ORDERS["run"][name] for name in ("seq", "argv", "env", "cwd", "user", "timeout_ms", "grace_ms")},
         **{name: ORDERS["run"][name] for name in SCRIPT_OPTIONS},
+        **dict.fromkeys(_OF_0_22, _is_flag),
         "nice": _is_nice,
     },
     "until": {"deadline_ms": _is_integer_or_null},

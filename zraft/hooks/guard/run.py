@@ -66,6 +66,7 @@ class Run:
         self._grace_ms: int = order["grace_ms"]
         self._order = order
         self._is_leader_hook: bool = order["env"].get("ZRAFT_EVENT") == "leader"
+        self._ends_at_exit: bool = order.get("ends_at_exit", order.get("is_service", False))  # The latter is of 0.22.
         self._lingers_until: float | None = None
         """When the processes that a failed hook has left get the stop signal; None unless they are waiting for it."""
         self._has_ended_leftovers = False
@@ -223,7 +224,7 @@ class Run:
         if self._is_leader_hook and ended.code == 0:
             self._timeout_at = None
         allows_daemon = ended.allows_daemon(self._order.get("daemon_within_ms", inf))
-        if self._order.get("is_service", False) and not allows_daemon and self.reason is None:
+        if self._ends_at_exit and not allows_daemon and self.reason is None:
             if ended.code == 0 and not self._tree.is_gone:  # The node must know of them, however fast they end.
                 self._report_leftovers()
             self.end("exit", self._grace_ms)
@@ -281,7 +282,7 @@ class Run:
                 result["signal"] = signal.SIGKILL.value
             if self._has_ended_leftovers:
                 result["ended_leftovers"] = True
-            may_leave_daemon = self._is_leader_hook and not self._order.get("is_service", False)
+            may_leave_daemon = self._is_leader_hook and not self._ends_at_exit
             if may_leave_daemon and (last := self._tree.daemon_exit) is not None:
                 self._pass_on([("guard", Line(f"(the hook's last process has ended: {describe_exit(last)})", 0))])
                 result["daemon_exit"] = last

@@ -35,8 +35,6 @@ class RunEnd(NamedTuple):
     exit_code: int | None = None
     is_done: bool = False
     """The hook has exited without being ended."""
-    has_exited: bool = False
-    """The hook has exited by itself, even if processes of it were ended later."""
     has_failed: bool = False
     """The hook could not be started."""
     lacked: str | None = None
@@ -370,8 +368,6 @@ class RunQueue:
         """Release the leases that have ended. The caller must have the lock."""
         if not self.leases.has_unpublished:
             return
-        if self.idle:
-            self.leases.expect_no_cleanup()
         for lease in self.leases.over(self._active_event == "leader" or self.parked is not None):
             assert lease.claim is not None, "only runs under a lease are returned"
             self._actions.append(Release(lease.claim))
@@ -473,9 +469,6 @@ class RunQueue:
         self._actions.append(Finish())
         if end.has_escaped and order["event"] == "leader":
             self.leases.escaped(order)
-        # A leader hook without a mode has exited by itself, so it may have started a service.
-        if order["office"] is not None and order["office"]["lasting"] is None and end.has_exited:
-            self.leases.exited(order["seq"])
         if end.has_failed:
             self.leases.failed(order["seq"])
         self.leases.finished(order, end.exit_code, now_ms, by_itself=end.is_done)

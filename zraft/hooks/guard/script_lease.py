@@ -186,10 +186,10 @@ class GuardLeases:
             if self.current.afterwards is not None:
                 self._set_pending(self.current)
             if self.current.claim is not None and self.current.claim["lasting"]:
-                self._await_cleanup(order["seq"])
+                # Only the newest run can still fail to start, so one other run is enough.
+                self._uncleaned = {min(self._uncleaned, default=order["seq"]), order["seq"]}
                 self._was_cut_short = False  # No cleanup has started after this run.
             if order.get("needs_clean_stop"):
-                # As in `_await_cleanup`, the oldest run and the newest one are enough.
                 self._unstopped = {min(self._unstopped, default=order["seq"]), order["seq"]}
         elif order["event"] in CLEANERS:
             self._set_pending(None)
@@ -205,26 +205,6 @@ class GuardLeases:
             self._cleaned_up_seq = None  # The node may order this cleanup again.
         if self._pending is not None and self._pending.seq == seq and not self._pending.is_retry:
             self._set_pending(None)
-
-    def exited(self, seq: int) -> None:
-        """Record that a leader hook without a mode has exited by itself, so that its effects need a cleanup."""
-        self._await_cleanup(seq)
-        self._was_cut_short = False
-
-    def _await_cleanup(self, seq: int) -> None:
-        """Record a run with lasting effects. Only the newest can still fail to start, so one other run is enough."""
-        self._uncleaned = {min(self._uncleaned, default=seq), seq}
-
-    def expect_no_cleanup(self) -> None:
-        """Let a closed lease end without a cleanup, if its leader hook has no mode and no follower hook.
-
-        Called when no hook runs or waits, so that the lease does not wait for a stop hook that is not due.
-        """
-        lease = self.current
-        if lease is None or lease.open or lease.claim is None or self._was_cut_short:
-            return
-        if lease.claim["lasting"] is None and lease.afterwards is None:
-            self._uncleaned.clear()
 
     def escaped(self, order: RunOrder) -> None:
         """Record that a leader hook may have left a process that cannot be ended."""

@@ -315,7 +315,7 @@ class LeaseHolder:
         holder = self.last_holder
         lease = holder.doubted
         free_from = self.free_from()
-        is_notable = self._scheduler.settings.needs_clean_stop or holder.up_at > -inf
+        is_notable = self._scheduler.settings.cleanup.blocks or holder.up_at > -inf
         if holder.awaited is not None or lease is None or now >= free_from or not is_notable:
             return self.power_off.view(self.elected.at, free_from, now)
         heard_at = max(holder.contact(lease.node).heard_at, holder.up_at)
@@ -466,7 +466,7 @@ class LeaseHolder:
             "term": current.term,
             "released": current.released.hex(),
             "died": current.died.hex(),
-            "lasting": self._scheduler.settings.lasting,
+            "lasting": self._scheduler.settings.cleanup.is_lasting,
         }
 
     def renew_if_due(self) -> None:
