@@ -4,6 +4,8 @@ import itertools
 import json
 import os
 import re
+import subprocess
+import sys
 
 import pytest
 from hypothesis import example, given
@@ -12,8 +14,8 @@ from hypothesis import strategies as st
 from zraft.hooks.guard import protocol as wire
 from zraft.hooks.guard.protocol import HOLDER_REPORTS, REPORTS
 from zraft.hooks.running import guard_reports
+from zraft.hooks.running.guard_process import GUARD
 from zraft.hooks.running.holder_reports import decode_of_holder
-from zraft.system.process_tree import SignalTo
 
 NUMBERS = st.integers(0, (1 << 63) - 1)
 WORDS = st.text(st.characters(exclude_characters="\0"))
@@ -228,13 +230,23 @@ def test_each_report_of_a_holder_has_a_struct_with_exactly_its_fields(kind):
 @pytest.mark.parametrize(
     ("fields", "signal_to"),
     [
-        ({}, SignalTo.ALL),
-        ({"signal_to": "main"}, SignalTo.MAIN),
-        ({"signals_group": True, "is_service": True}, SignalTo.GROUP),
-        ({"signals_group": True, "signals_main": True}, SignalTo.MAIN),
+        ({"ends_at_exit": True, "signal_to": "main"}, "main"),
+        ({"is_service": True}, "all"),
+        ({"is_service": True, "signals_group": True}, "group"),
+        ({"is_service": True, "signals_group": True, "signals_main": True}, "main"),
     ],
 )
 def test_keeper_understands_a_guard_of_this_and_of_the_previous_release(fields, signal_to) -> None:
-    order = {"kind": "run", "seq": 1, "argv": ["/a"], "env": {}, "cwd": "/", "user": None, "nice": 0} | fields
-    assert wire.flaw(order | {"timeout_ms": None, "grace_ms": 1}, wire.KEEPER_ORDERS) is None
-    assert SignalTo.of(order) is signal_to
+    order = {"kind": "run", "seq": 1, "argv": ["/a"], "env": {}, "cwd": "/", "user": None, "timeout_ms": None}
+    order |= {"grace_ms": 1, "nice": 0}
+    decoded = wire.Decoder(wire.KEEPER_ORDERS).feed(wire.encode(order | fields))
+    assert decoded == ([order | {"ends_at_exit": True, "signal_to": signal_to}], [])
+
+
+@pytest.mark.processes
+def test_new_guard_runs_the_cleanup_that_a_node_of_the_previous_release_passes_on(tmp_path) -> None:
+    order = {"kind": "run", "seq": 2, "event": "follower", "argv": ["/bin/sh", "-c", ": > ran"], "cwd": str(tmp_path)}
+    order |= {"env": {}, "user": None, "timeout_ms": 60_000, "grace_ms": 1, "deadline_ms": None, "office": None}
+    order |= {"follows": 1, "afterwards": None, "retries": True, "is_service": False, "signals_group": True}
+    subprocess.run([sys.executable, GUARD, tmp_path / "lock", "1"], input=wire.encode(order), check=True, timeout=60)
+    assert (tmp_path / "ran").exists()

@@ -12,9 +12,9 @@ from tests.simulation.job_trials import started
 from zraft import config
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.health_check import CheckResult, CheckSettings, CheckState
-from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.guard.run_queue import Release, RunEnd, RunQueue
 from zraft.hooks.programs import Program
+from zraft.hooks.restart_policy import OnFailure
 from zraft.job.script_env import ScriptEnvironment
 from zraft.simulation.jobs.model import Version
 

@@ -1,5 +1,7 @@
 """`Job` holds all that `Hooks` does, and one function decides its mode."""
 
+from pathlib import Path
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -23,6 +25,12 @@ def test_hooks_come_back_as_they_were(leader, stop, check):
     hooks = Hooks(leader=leader, stop=stop, check=check, grace_ms=7)
     assert Job.of(hooks).hooks() == hooks
     assert JobEdit().apply(Job.of(hooks)).hooks() == hooks
+
+
+@pytest.mark.parametrize(("mode", "timeout_ms"), [("any", 9), (None, 9), ("oneshot", None)])
+def test_new_hook_without_a_mode_keeps_the_timeout_of_the_mode_any(mode, timeout_ms):
+    job = Job.of(Hooks(leader=HookProgram(("/old",), mode=mode, timeout_ms=9)))
+    assert JobEdit(leader=Path("/new")).apply(job).leader.timeout_ms == timeout_ms
 
 
 @pytest.mark.parametrize(("own", "released"), [(Hook, HookProgram), (Check, HookCheck)])

@@ -33,6 +33,7 @@ import json
 import os
 import sys
 import types
+from typing import cast
 
 if __name__ == "__main__":
     # Registers `zraft` and its packages as empty modules. The imports below then load only a few files, not the
@@ -48,6 +49,7 @@ if __name__ == "__main__":
 from zraft.hooks.guard import children
 from zraft.hooks.guard.guard_loop import Guard
 from zraft.hooks.guard.lock import HookLock
+from zraft.hooks.guard.protocol import RunOrder, upgraded
 from zraft.system import call_record, family
 from zraft.system.process_tree import kill_all_descendants
 
@@ -58,7 +60,7 @@ def main(arguments: list[str]) -> int:
         print("the guard is started by a node; run: zraft node run", file=sys.stderr)
         return 2
     # With a boot id as its second argument, this guard only runs the cleanup that a dead guard has left.
-    inherited = json.load(sys.stdin) if arguments[1:] else None
+    inherited = cast(RunOrder, upgraded(json.load(sys.stdin))) if arguments[1:] else None
     calls = call_record.inherited_descriptor()
     orders, reports = children.claim_pipes() if calls is None else children.claim_pipes(calls)
     children.ignore_signals()

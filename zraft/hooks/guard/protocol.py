@@ -178,10 +178,8 @@ SCRIPT_OPTIONS = (
     "exit_code_stands",
 )
 """The optional fields of a run that the guard passes on to the keeper."""
-_OF_0_22 = ("is_service", "signals_group", "signals_main")
-"""What a guard of 0.22 sends its keepers in place of `ends_at_exit` and `signal_to`."""
 _OPTIONAL_IN_REPORTS = ("links", "cut_short", "daemon_exit", "needed_sigkill", "ended_leftovers")
-_OPTIONAL = {"retries", "needs_clean_stop", "spares_daemon", *SCRIPT_OPTIONS, *_OF_0_22, *_OPTIONAL_IN_REPORTS}
+_OPTIONAL = {"retries", "needs_clean_stop", "spares_daemon", *SCRIPT_OPTIONS, *_OPTIONAL_IN_REPORTS}
 """Fields that may be left out."""
 HOLDER_CHANNEL = "_ZRAFT_REPORTS"
 """If a run has this variable, the keeper sets it to the descriptor of a pipe for `HOLDER_REPORTS`."""
@@ -400,7 +398,6 @@ KEEPER_ORDERS: Kinds = {
     "run": {
         **{name: ORDERS["run"][name] for name in ("seq", "argv", "env", "cwd", "user", "timeout_ms", "grace_ms")},
         **{name: ORDERS["run"][name] for name in SCRIPT_OPTIONS},
-        **dict.fromkeys(_OF_0_22, _is_flag),
         "nice": _is_nice,
     },
     "until": {"deadline_ms": _is_integer_or_null},
@@ -552,8 +549,19 @@ class Decoder:
         except (ValueError, RecursionError) as error:
             mistakes.append(f"not JSON: {str(error)[:80]}")
             return
+        if isinstance(message, dict):
+            message = upgraded(message)
         wrong = flaw(message, self._kinds)
         if wrong is None:
             messages.append(message)
         else:
             mistakes.append(wrong)
+
+
+def upgraded(order: Message) -> Message:
+    """Return an order in today's words, if it is of 0.22: to a keeper, or to the guard that replaces a dead one."""
+    if "is_service" not in order:
+        return order
+    names = {"is_service": "ends_at_exit"}
+    kept = {names.get(name, name): value for name, value in order.items() if not name.startswith("signals_")}
+    return kept | {"signal_to": SignalTo.of(order)}

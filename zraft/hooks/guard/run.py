@@ -66,7 +66,7 @@ class Run:
         self._grace_ms: int = order["grace_ms"]
         self._order = order
         self._is_leader_hook: bool = order["env"].get("ZRAFT_EVENT") == "leader"
-        self._ends_at_exit: bool = order.get("ends_at_exit", order.get("is_service", False))  # The latter is of 0.22.
+        self._ends_at_exit: bool = order.get("ends_at_exit", False)
         self._lingers_until: float | None = None
         """When the processes that a failed hook has left get the stop signal; None unless they are waiting for it."""
         self._has_ended_leftovers = False
