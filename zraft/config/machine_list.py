@@ -22,7 +22,7 @@ from zraft.errors import ConfigError
 class Choice(NamedTuple):
     """State machines that a command adds to those of a configuration."""
 
-    machines: Mapping[str, str] = {}
+    machines: Mapping[str, str] = frozendict()
     """The class of each, by name."""
     directories: tuple[str, ...] = ()
     """Where their modules are, unless they are installed."""

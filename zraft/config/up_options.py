@@ -82,9 +82,9 @@ def edit_of(steps: Mapping[str, Step], directory: str | None) -> JobEdit:
 class Additions(NamedTuple):
     """The defaults and flags of one ``zraft cluster up``."""
 
-    flags: Mapping[str, Step] = {}
+    flags: Mapping[str, Step] = frozendict()
     """The flags, by the keys that they set. They override variables."""
-    defaults: Mapping[str, str] = {}
+    defaults: Mapping[str, str] = frozendict()
     """Values of options that nothing else sets."""
     env_file: str | None = None
     """The file of ``--env-file``, so that a restart can tell of an edit."""

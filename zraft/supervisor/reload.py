@@ -33,7 +33,7 @@ def load_supervised(file: Path, environment: Mapping[str, str], text: str | None
     return config.apply_container_port(settings, settings.nodes[0].id, env=environment)
 
 
-def check_scripts(settings: Config, flags: Mapping[str, str] = {}) -> list[str]:
+def check_scripts(settings: Config, flags: Mapping[str, str] = frozendict()) -> list[str]:
     """Return the warnings about the hooks; raise `ConfigError` if a node could not run one.
 
     `flags` has the name of the flag for each hook that was given as a shell line, so that a message can name it.

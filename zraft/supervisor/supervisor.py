@@ -544,7 +544,7 @@ class Supervisor:
         command: list[str],
         deliver: Callable[[str], None],
         passed: tuple[int, ...] = (),
-        variables: Mapping[str, str] = {},
+        variables: Mapping[str, str] = frozendict(),
     ) -> NodeProcess:
         """Start a process with the descriptors `passed` and more `variables`; `deliver` gets its lines."""
         process = NodeProcess(command, {**self.environment, **variables}, deliver, passed)

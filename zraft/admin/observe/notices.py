@@ -7,7 +7,6 @@ here called `told`. So the report of a change can be delayed, but a lasting chan
 from collections.abc import Mapping
 from enum import Enum, auto
 from math import inf
-from types import MappingProxyType
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -71,7 +70,7 @@ class Sight(NamedTuple):
     run: tuple[Term, int] | None = None
     """The term and the number of the job's run."""
     faulty: Faulty = Faulty()
-    hosts: Hosts = MappingProxyType({})
+    hosts: Hosts = frozendict()
 
     @property
     def state(self) -> tuple[Level, NodeId | None, bool, frozenset[NodeId]]:

@@ -58,7 +58,7 @@ class Contents(NamedTuple):
     """The keys that belonged to a running program: those with a lease, and those of singletons that were closing."""
     flagged: int
     """How many keys had flags of Consul, for which the store has no place."""
-    ttls_ms: Mapping[bytes, int | None] = {}
+    ttls_ms: Mapping[bytes, int | None] = frozendict()
     """The keys that had a TTL, each with the time that it had left; None if the file lacks that."""
 
 

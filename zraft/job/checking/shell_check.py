@@ -34,7 +34,7 @@ _WITHOUT_EFFECT = (":", "cd", "date", "echo", "export", "for", "printf", "set", 
 """Without a redirection, these create no file for a later command."""
 
 
-def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[str], list[str]]:
+def check_commands(config: Config, flags: Mapping[str, str] = frozendict()) -> tuple[list[str], list[str]]:
     """Return the errors and the warnings for the command lines of a configuration that has passed `check_hooks`.
 
     `flags` has the flag that gives a command, by event. Only such a command can have errors: one in a file may be
