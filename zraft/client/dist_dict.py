@@ -31,23 +31,12 @@ from zraft.system.clock import monotonic
 lazy from zraft.client.asynchronous import AsyncClient
 lazy from zraft.client.watches import Watch
 
-
-class _Missing:
-    """The type of `MISSING`."""
-
-    def __repr__(self) -> str:
-        return "MISSING"
-
-    def __reduce__(self) -> str:
-        return "MISSING"  # A copy is the same object.
-
-
 _BACKOFF_S = 0.002
 """The unit of the random pause after a conflict between two increments."""
 _CLEAR_ATTEMPTS = 10
 """How often `clear` tries a single transaction while other clients add keys."""
 _jitter = random.SystemRandom()
-MISSING: Final = _Missing()
+MISSING: Final = sentinel("MISSING")
 """Stands for the absence of a value, because None is a value."""
 
 

@@ -23,7 +23,7 @@ from zraft.config.typos import is_misplaced, may_affect_connection
 from zraft.config.yaml_reader import Place, missing_space, read
 from zraft.keys import is_secret
 
-INVALID: Any = object()
+INVALID: Any = sentinel("INVALID")
 """Stands for a value that was refused."""
 _OPTION_WITH_VALUE = re.compile(r"([a-z_]+\.[a-z_]+)[:=\s]")
 _SHOWN_MAX = 60

@@ -27,7 +27,7 @@ from zraft.raft.types import NodeId
 
 Values = dict[str, Any]
 """The fields of a job, by keys such as ``leader.mode``."""
-UNKNOWN = object()
+UNKNOWN = sentinel("UNKNOWN")
 """The value of a field that a node does not report."""
 MAY_DIFFER_BETWEEN_HOSTS = (
     # Each host has its own paths. The content of that file is compared.

@@ -18,7 +18,7 @@ Step = int | str
 Path = tuple[Step, ...]
 Links = list[list[Path]]
 """For each shared object its paths, in the order of the snapshot."""
-_MISSING = object()
+_MISSING = sentinel("_MISSING")
 
 
 class Sharing:

@@ -37,7 +37,7 @@ _SIMPLE_DEPTH_MAX = 100
 _STEPS_SHOWN_MAX = 20
 _FEW = 8
 """With fewer values than this, the search for a shared long string is skipped."""
-_ENTERED = object()
+_ENTERED = sentinel("_ENTERED")
 """Marks an object whose parts are being converted, to detect cycles."""
 
 
