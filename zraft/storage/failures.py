@@ -69,15 +69,8 @@ def advice_for_command(*, elsewhere: bool = False, has_quorum: bool = True) -> I
 
     `elsewhere` says that the command can also write to another place. Without `has_quorum`, no member can be replaced.
     """
-    command_token = _is_command.set(True)
-    elsewhere_token = _elsewhere.set(elsewhere)
-    quorum_token = _has_quorum.set(has_quorum)
-    try:
+    with _is_command.set(True), _elsewhere.set(elsewhere), _has_quorum.set(has_quorum):
         yield
-    finally:
-        _has_quorum.reset(quorum_token)
-        _is_command.reset(command_token)
-        _elsewhere.reset(elsewhere_token)
 
 
 def system_error(what: str, error: OSError, directory: str) -> StorageError:

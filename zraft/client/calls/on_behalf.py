@@ -18,11 +18,8 @@ USER: ContextVar[User | None] = ContextVar("user", default=None)
 @contextmanager
 def on_behalf_of(user: User | None) -> Iterator[None]:
     """Send the calls of the block for a user, also those of the tasks that it creates."""
-    token = USER.set(user)
-    try:
+    with USER.set(user):
         yield
-    finally:
-        USER.reset(token)
 
 
 def name_user(call: Call[Any], user: User) -> None:
