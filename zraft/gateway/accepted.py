@@ -214,8 +214,7 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
             asyncio.get_running_loop().call_soon(self._send_gathered)
 
     def _send_gathered(self) -> None:
-        data = self._gathered
-        self._gathered = bytearray()
+        data = self._gathered.take_bytes()
         if data and not self._socket.is_closing():
             self._socket.write(data)
 

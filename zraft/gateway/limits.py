@@ -77,7 +77,7 @@ async def _read_body(receive: Receive, bytes_max: int) -> Message | None:
         if len(body) > bytes_max:
             raise HTTPException(413, f"the body has over {bytes_max:,} bytes")
         if not message.get("more_body", False):
-            return {"type": "http.request", "body": bytes(body), "more_body": False}
+            return {"type": "http.request", "body": body.take_bytes(), "more_body": False}
     return None
 
 

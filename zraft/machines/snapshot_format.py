@@ -67,9 +67,8 @@ def write_snapshot(
     for part in _records(head, sessions, machines):
         waiting += part
         while len(waiting) >= PIECE_BYTES_MAX:
-            yield bytes(waiting[:PIECE_BYTES_MAX])
-            del waiting[:PIECE_BYTES_MAX]
-    yield bytes(waiting)
+            yield waiting.take_bytes(PIECE_BYTES_MAX)
+    yield waiting.take_bytes()
 
 
 def _records(
@@ -219,6 +218,4 @@ class _Records:
             if chunk is None:
                 raise StorageError("the snapshot is damaged: it ends too early; restore it from another node")
             self._waiting += chunk
-        taken = bytes(self._waiting[:size])
-        del self._waiting[:size]
-        return taken
+        return self._waiting.take_bytes(size)

@@ -160,10 +160,9 @@ def _in_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
     for piece in pieces:
         waiting += piece
         while len(waiting) >= CHUNK_BYTES_MAX:
-            yield bytes(waiting[:CHUNK_BYTES_MAX])
-            del waiting[:CHUNK_BYTES_MAX]
+            yield waiting.take_bytes(CHUNK_BYTES_MAX)
     if waiting:
-        yield bytes(waiting)
+        yield waiting.take_bytes()
 
 
 # -- names of data directories -----------------------------------------------------------------------------------------

@@ -129,7 +129,7 @@ def encode_header(header: Header) -> bytes:
     )
     sector = bytearray(fields.ljust(SECTOR_BYTES, b"\0"))
     _CRC.pack_into(sector, _HEADER_CRC_OFFSET, zlib.crc32(sector))
-    return bytes(sector).ljust(BLOCK_BYTES, b"\0")
+    return sector.take_bytes().ljust(BLOCK_BYTES, b"\0")
 
 
 def decode_header(block: bytes) -> Header | NoHeader:
@@ -234,7 +234,7 @@ def encode_slot(slot: Slot, serial: int, offset: int) -> bytes:
     )
     sector = bytearray(fields.ljust(SECTOR_BYTES, b"\0"))
     _CRC.pack_into(sector, 0, _slot_crc(sector, serial, offset))
-    return bytes(sector)
+    return sector.take_bytes()
 
 
 def decode_slot(sector: bytes, serial: int, offset: int) -> Slot | None:

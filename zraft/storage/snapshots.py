@@ -62,7 +62,7 @@ def encode_head(cluster_id: int, snapshot: Snapshot) -> bytes:
     buffer[SECTOR_BYTES : SECTOR_BYTES + len(membership)] = membership
     _HEAD.pack_into(buffer, 0, MAGIC, _VERSION, 0, *fields)
     struct.pack_into("<I", buffer, _CRC_OFFSET, zlib.crc32(buffer))
-    return bytes(buffer)
+    return buffer.take_bytes()
 
 
 def read_head(file: File, *, may_have_trailer: bool = False) -> tuple[int, Snapshot]:

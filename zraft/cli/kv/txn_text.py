@@ -166,7 +166,7 @@ def _unquoted(text: str) -> bytes:
     for escape in _ESCAPE.finditer(inner):
         found += inner[at : escape.start()].encode("utf-8", "surrogateescape") + _character(escape[1])
         at = escape.end()
-    return bytes(found) + inner[at:].encode("utf-8", "surrogateescape")
+    return found.take_bytes() + inner[at:].encode("utf-8", "surrogateescape")
 
 
 def _character(code: str) -> bytes:
