@@ -4,6 +4,8 @@ from collections.abc import Iterable, Iterator, MutableSet
 from collections.abc import Set as AbstractSet
 from typing import Any, Self, get_args
 
+lazy from pydantic_core import core_schema  # Only pydantic calls what uses it.
+
 
 class OrderedSet[Item](MutableSet[Item]):
     """A mutable set in insertion order, with the methods of `set`. The order does not count for ``==``.
@@ -140,8 +142,6 @@ class OrderedSet[Item](MutableSet[Item]):
     @classmethod
     def __get_pydantic_core_schema__(cls, annotation: Any, handler: Any) -> Any:
         """Have pydantic validate and show an ordered set as a list."""
-        from pydantic_core import core_schema  # noqa: PLC0415 - only pydantic calls this
-
         items = core_schema.list_schema(handler.generate_schema(next(iter(get_args(annotation)), Any)))
         listed = core_schema.no_info_before_validator_function(
             lambda v: list(cls(v)) if isinstance(v, AbstractSet) else v, items

@@ -36,6 +36,9 @@ from zraft.machines.kv.commands import Grant, Range, encode
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))  # An earlier commit on the PYTHONPATH has its own scripts.
 from bench.checkouts import ROOT, unpack
 from bench.processor_time import family_of, processor_s
+lazy import grpc  # Only the measurements of gRPC need the extras.
+
+lazy from zraft.gateway.etcd import messages_pb2 as pb
 
 VALUE = b"v" * 256
 IN_FLIGHT = 256
@@ -361,9 +364,6 @@ def _over_http(port: int, *, is_json: bool) -> tuple[Callable[[], None], ...]:
 
 def _over_grpc(port: int) -> tuple[Callable[[], None], ...]:
     """Return the same for gRPC."""
-    import grpc  # noqa: PLC0415 - other kinds do without the extras
-
-    from zraft.gateway.etcd import messages_pb2 as pb  # noqa: PLC0415
 
     @functools.cache
     def channel() -> grpc.Channel:

@@ -1,6 +1,7 @@
 """The gateway reads the expiry of certificates from files as people save them."""
 
 import os
+import re
 import shutil
 import ssl
 import subprocess
@@ -105,10 +106,11 @@ def test_file_without_a_certificate_in_pem_is_refused(place, names):
         load(place, joined(place, names))
 
 
-def test_missing_package_is_named(place, monkeypatch):
-    monkeypatch.setitem(sys.modules, "cryptography", None)
-    with pytest.raises(ConfigError, match=r"TLS needs the package cryptography; .*\[gateway\]"):
-        load(place, joined(place, "gateway.crt"))
+def test_missing_package_is_named():
+    """It takes a new process, since this one has imported the package."""
+    program = "import sys; sys.modules['cryptography'] = None; from zraft.gateway import tls; tls._ends(b'', [])"
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
+    assert re.search(r"ConfigError: TLS needs the package cryptography; .*\[gateway\]", done.stderr)
 
 
 def test_gateway_without_tls_does_not_import_the_package():

@@ -7,7 +7,7 @@ import socket
 import sys
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from msgspec.structs import replace
@@ -40,9 +40,10 @@ from zraft.named_files import standard_input
 from zraft.supervisor import passed_config
 from zraft.supervisor.gateways import SERVING, how_to_install
 from zraft.system.parent import die_with_parent
-
-if TYPE_CHECKING:
-    from zraft.gateway.settings import Settings
+lazy from zraft.gateway import access, server, variables
+lazy from zraft.gateway.settings import PORT, Settings
+lazy from zraft.gateway.users import hash_password as hashed
+lazy from zraft.gateway.waiting_room import WaitingRoom
 
 app = typer.Typer(add_completion=False)
 _AGAIN_S = 1.0
@@ -83,9 +84,7 @@ def gateway(
         die_with_parent(supervised)
     address = None if listen is None else place_of(listen)
     try:
-        from zraft.gateway import access, server, variables  # noqa: PLC0415 - an extra
-        from zraft.gateway.settings import PORT, Settings  # noqa: PLC0415
-        from zraft.gateway.users import hash_password as hashed  # noqa: PLC0415
+        _ = server  # Its first use imports it, and with it the packages of the extra.
     except ModuleNotFoundError as error:
         raise ConfigError(f"{error.name} is missing; {how_to_install()}") from error
     if hash_password:
@@ -158,8 +157,6 @@ def _awaited_at(listener: socket.socket, settings: Settings, config_file: Path |
 
     Meanwhile, clients are told what the gateway waits for.
     """
-    from zraft.gateway.waiting_room import WaitingRoom  # noqa: PLC0415 - an extra
-
     with WaitingRoom(listener, settings) as room:
 
         def say(reason: str) -> None:

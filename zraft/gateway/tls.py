@@ -10,6 +10,7 @@ from math import inf
 from pathlib import Path
 
 from loguru import logger
+lazy from cryptography import x509
 
 from zraft.errors import ConfigError
 from zraft.gateway.settings import Settings
@@ -149,7 +150,7 @@ def _rereadable(path: Path) -> Iterator[tuple[Path, bytes]]:
 def _ends(certificate: bytes, authorities: list[bytes]) -> dict[str, float]:
     """Return the value for `Tls.ends`, from the content of ``--cert`` and the authorities in DER."""
     try:
-        from cryptography import x509  # noqa: PLC0415 - a gateway without TLS does not need it
+        _ = x509  # Its first use imports it. A gateway without TLS does not need it.
     except ModuleNotFoundError as error:
         raise ConfigError(f"TLS needs the package cryptography; {how_to_install()}") from error
 

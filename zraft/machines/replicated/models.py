@@ -14,6 +14,7 @@ from typing import Any, Optional
 
 import msgspec
 from msgspec import inspect as types
+lazy import pydantic
 
 from zraft.machines.replicated.real_time import Real
 
@@ -64,8 +65,6 @@ def as_text(value: Any) -> str:
 
 def from_text(name: str, text: str) -> Any:
     """Return the URL or secret with this text, given the name of its class."""
-    import pydantic  # noqa: PLC0415
-
     value = getattr(pydantic, name)(text)
     if as_text(value) == text:
         return value
@@ -185,9 +184,7 @@ def validated(kind: Any, value: Any) -> Any:
 
 @cache
 def _validator(kind: Any) -> Any:
-    from pydantic import TypeAdapter  # noqa: PLC0415
-
-    validate = TypeAdapter(kind).validate_python
+    validate = pydantic.TypeAdapter(kind).validate_python
     return partial(validate, by_name=True) if "by_name" in inspect.signature(validate).parameters else validate
 
 
