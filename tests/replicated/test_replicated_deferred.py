@@ -100,6 +100,8 @@ def test_method_may_have_the_name_of_a_type(load, result):
         ("@dataclasses.dataclass\nclass Entry:\n    start: typing.Optional[date]\n    date: str | None = None", "date"),
         (MODEL + "    start: typing.Optional[date] = None\n    date: str | None = None", "date"),
         (MODEL + "    start: date\n    date: str = 'today'", "date"),
+        ("@dataclasses.dataclass\nclass Entry:\n    date: date = 'today'", "date"),
+        ("class Entry(msgspec.Struct):\n    date: typing.Annotated[date, lambda day: day]", "date"),
     ],
 )
 def test_field_of_a_record_that_hides_a_type_is_named(load, record, name):
@@ -114,6 +116,10 @@ def test_field_of_a_record_that_hides_a_type_is_named(load, record, name):
         "@dataclasses.dataclass(slots=True)\nclass Entry:\n    date: date",
         "@attrs.define\nclass Entry:\n    date: date",
         "class Entry(msgspec.Struct):\n    date: datetime.date",
+        "class Entry(msgspec.Struct):\n    date: 'date'",
+        "class Entry(msgspec.Struct):\n    date: typing.Literal['date', \"the date's\"]",
+        "class Entry(msgspec.Struct):\n    date: typing.Annotated[int, dict(date=1)]",
+        "class Entry(msgspec.Struct):\n    date: typing.Annotated[int, msgspec.Meta(title=f'since {datetime.MINYEAR}')]",
         MODEL + "    date: typing.Annotated[date, pydantic.Field(default=date.min)]",
         MODEL + "    date: date\n    end: date | None = None",
         MODEL + "    date: str = ''\nclass Entry(Entry):\n    end: date | None = None",

@@ -2,8 +2,8 @@
 
 import annotationlib
 import builtins
-import dis
 import inspect
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from types import LazyImportType, ModuleType
@@ -11,6 +11,12 @@ from typing import Any
 
 from zraft.machines.replicated import models
 from zraft.machines.replicated.reading import MARK
+
+_NAME = re.compile(r"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|\.\w+|\w+=|(\w+)""")
+"""Matches a name in the text of an annotation, as its group. The other branches skip strings, attributes and keywords.
+
+The text need not be valid Python: a lambda appears as its `repr`.
+"""
 
 
 def carry_out_imports(module: ModuleType) -> None:
@@ -60,12 +66,23 @@ def _hidden_in(annotate: Any, removed: dict[str, Any]) -> Iterator[str]:
     if not inspect.isfunction(annotate):
         return
     cells = dict(zip(annotate.__code__.co_freevars, annotate.__closure__ or (), strict=True))
+    # Not `vars` of the class: dataclasses and attrs add slots to a copy of it, which the annotations do not see.
     within = removed | cells["__classdict__"].cell_contents if "__classdict__" in cells else {}
-    for step in dis.get_instructions(annotate):
-        if step.opname == "LOAD_FROM_DICT_OR_GLOBALS" and (name := step.argval) in within:
-            around = annotate.__globals__.get(name, getattr(builtins, name, None))
-            if _names_types(around) and not _names_types(within[name]):
-                yield name
+    around = vars(builtins) | annotate.__globals__
+    hiding = {name for name in within if _names_types(around.get(name)) and not _names_types(within[name])}
+    if hiding:
+        yield from (name for name in _names_used_by(annotate) if name in hiding)
+
+
+def _names_used_by(annotate: Any) -> list[str]:
+    """Return the names that annotations look up. Those in quotes look up none."""
+    try:
+        texts = annotationlib.call_annotate_function(annotate, annotationlib.Format.STRING)
+    except TypeError:  # Python cannot give the text of annotations that contain an f-string.
+        return []
+    values = annotationlib.call_annotate_function(annotate, annotationlib.Format.FORWARDREF)
+    unquoted = [text for key, text in texts.items() if values[key] != text]
+    return [name for text in unquoted for name in _NAME.findall(text) if name]
 
 
 def _names_types(value: Any) -> bool:
