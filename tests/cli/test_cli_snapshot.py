@@ -7,6 +7,7 @@ import json
 import lzma
 import os
 from collections.abc import Callable, Iterator
+from compression import zstd
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -174,7 +175,7 @@ def test_name_of_an_archive_gets_a_note(
     assert ("is not compressed" in capsys.readouterr().err) == name.endswith(".gz")
 
 
-@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize("pack", [bytes, gzip.compress, zstd.compress])
 def test_backup_is_read_from_a_file_or_a_pipe(
     tmp_path: Path, save: Callable[[Path], None], capsys: pytest.CaptureFixture[str], pack: Callable[[bytes], bytes]
 ) -> None:
@@ -202,6 +203,11 @@ def test_restore_shows_number_of_nodes(
     [
         (lambda data: gzip.compress(data)[:-9], "damaged: gzip cannot unpack it"),
         (lambda _: gzip.compress(b""), "damaged: too short"),
+        (lambda data: zstd.compress(data)[:-9], "damaged: zstd cannot unpack it"),
+        (lambda data: zstd.compress(data) + b"more", "damaged: zstd cannot unpack it"),
+        (lambda data: zstd.compress(data)[:4] + b"\xff" * 99, "damaged: zstd cannot unpack it"),
+        (lambda data: zstd.compress(data[:-1] + bytes([data[-1] ^ 1])), "damaged: (?!zstd)"),
+        (lambda _: zstd.compress(b""), "damaged: too short"),
         (lzma.compress, "is compressed with xz"),
     ],
 )

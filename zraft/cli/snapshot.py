@@ -57,7 +57,9 @@ app = typer.Typer(help="Back up a cluster, and restore it.", add_completion=Fals
 
 SavedFile = Annotated[
     str,
-    typer.Argument(metavar="FILE", allow_dash=True, help="Of zraft snapshot save, also in gzip; - is standard input."),
+    typer.Argument(
+        metavar="FILE", allow_dash=True, help="Of zraft snapshot save, also in gzip or zstd; - is standard input."
+    ),
 ]
 _Fetch = Callable[[Callable[[Iterator[BackupPiece]], BackupPiece]], BackupPiece]
 """`fetch_state` with all arguments but the function that writes."""
