@@ -19,7 +19,6 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin
 from uuid import UUID
 
 import msgspec
-lazy import pydantic  # It is optional.
 
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.records import layout_of
@@ -226,6 +225,8 @@ def _values_at(value: Any, step: str) -> Iterable[Any]:
 @cache
 def _validator(kind: type, text: str) -> Any:
     """Return pydantic's function that checks values of a type against the limits in a JSON object."""
+    import pydantic  # noqa: PLC0415 - not lazy; see `models`
+
     limits = {name: _read(each) for name, each in json.loads(text).items()}
     annotation: Any = kind if kind in _OWN_VALIDATOR else Any
     if marker := limits.pop("type", ""):

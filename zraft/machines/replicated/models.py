@@ -1,7 +1,8 @@
 """All that the codec needs to know about pydantic 2.
 
 pydantic is optional, so its classes are looked up in ``sys.modules``: if the user's code has not imported it, no value
-can be a model. Only decoding a URL or a secret imports it.
+can be a model. Only decoding a URL or a secret imports it. That import cannot be lazy: freezegun carries out all lazy
+imports while the classes of `datetime` are replaced, and pydantic would then refuse the real ones.
 """
 
 import inspect
@@ -14,7 +15,6 @@ from typing import Any, Optional
 
 import msgspec
 from msgspec import inspect as types
-lazy import pydantic
 
 from zraft.machines.replicated.real_time import Real
 
@@ -65,6 +65,8 @@ def as_text(value: Any) -> str:
 
 def from_text(name: str, text: str) -> Any:
     """Return the URL or secret with this text, given the name of its class."""
+    import pydantic  # noqa: PLC0415 - see above
+
     value = getattr(pydantic, name)(text)
     if as_text(value) == text:
         return value
@@ -184,6 +186,8 @@ def validated(kind: Any, value: Any) -> Any:
 
 @cache
 def _validator(kind: Any) -> Any:
+    import pydantic  # noqa: PLC0415 - see above
+
     validate = pydantic.TypeAdapter(kind).validate_python
     return partial(validate, by_name=True) if "by_name" in inspect.signature(validate).parameters else validate
 
