@@ -23,6 +23,7 @@ NOT_POSIX = {
     "signal": "sigwaitinfo sigtimedwait pidfd_send_signal SIGPWR SIGRTMIN SIGRTMAX SIGSTKFLT SIGPOLL SIGCLD",
     "resource": "prlimit RUSAGE_THREAD RLIMIT_NICE RLIMIT_RT* RLIMIT_MSGQUEUE RLIMIT_SIGPENDING",
     "socket": "TCP_INFO TCP_CORK TCP_QUICKACK TCP_KEEPIDLE TCP_USER_TIMEOUT SO_PEERCRED SOCK_CLOEXEC SOCK_NONBLOCK MSG_MORE",
+    "_socket": "TCP_INFO TCP_USER_TIMEOUT",
     "fcntl": "F_SETPIPE_SZ F_GETPIPE_SZ F_OFD_*",
 }
 """What CPython has on Linux, but not on every Mac."""

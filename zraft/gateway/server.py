@@ -8,6 +8,7 @@ import logging
 import signal
 import socket
 import sys
+import traceback
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -38,6 +39,7 @@ from zraft.gateway.tls_connection import TlsConnection
 from zraft.raft.types import NodeId
 from zraft.system import journal, ports
 from zraft.system.resources import raise_file_limit
+lazy from zraft.client import async_parts
 
 KEEP_ALIVE_S = 75
 """How long an idle connection stays open."""
@@ -81,6 +83,9 @@ class _Server(uvicorn.Server):
         await super().startup(sockets)
         self._credentials.follow()
         self._ready()
+        # Later, an import may fail: no file descriptor may be free, or pip may have replaced the files.
+        _ = async_parts
+        traceback.format_exception(Exception())  # The first traceback imports modules.
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         """Shut down in three steps: end the streams now, then the calls in flight, and last the slow clients."""

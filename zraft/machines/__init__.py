@@ -15,7 +15,7 @@ each machine, and `records` of the catalog.
 For the user's machines:
 
 * `user` imports them, and reports their mistakes. `failures` and `error_text` turn their exceptions into an answer that
-  is the same on all nodes.
+  is the same on all nodes; `validation_errors` removes the inputs from those of pydantic.
 * `replicated` makes a state machine of a class with marked methods. `classes` and `snapshot_marks` recognise such
   machines and their snapshots, without importing that package.
 * `reset` empties them between two tests, for the pytest plugin.

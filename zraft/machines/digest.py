@@ -47,6 +47,11 @@ class _Value(msgspec.Struct):
     """Empty until it is known."""
 
 
+def prepare_for_pickles() -> None:
+    """Import what the digest of a pickle needs. The first one may come when the node cannot import any more."""
+    _ = genops
+
+
 def digest_of(snapshot: Iterable[bytes]) -> bytes:
     """Return 32 bytes that are equal for equal states, wherever the chunks are cut."""
     chunks = iter(snapshot)

@@ -15,9 +15,9 @@ from zraft.errors import UnfitMachine, ZraftError
 from zraft.machines.error_text import text_of
 from zraft.machines.feature_level import OWN_MACHINES
 from zraft.machines.machine import ScheduledCommand
+from zraft.machines.validation_errors import without_inputs
 from zraft.text import one_line
 from zraft.wire.requests import ANSWERS_BYTES_MAX, BATCH_BYTES_MAX, REFUSALS, Answer
-lazy from zraft.machines.replicated.models import without_inputs
 
 SHOWN_MAX = 200
 """Characters of an exception or a description that are shown."""

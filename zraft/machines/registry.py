@@ -13,7 +13,7 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError, UnfitMachine
-from zraft.machines import feature_level, reset
+from zraft.machines import digest, feature_level, reset
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.classes import is_adapter
@@ -189,6 +189,7 @@ def _create(path: str) -> StateMachine:
         found = getattr(found, part, None)
         if found is None:
             raise Unfit(f"the module {module_name} has no {class_name}; correct the name")
+    digest.prepare_for_pickles()
     try:
         is_replicated = isinstance(found, type) and issubclass(found, Replicated)
         machine: StateMachine = Adapter(found) if is_replicated else found()

@@ -22,10 +22,10 @@ from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.answers import is_exception
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.interface import Method, interface_of
-from zraft.machines.replicated.models import without_inputs
 from zraft.machines.user import chunks
 from zraft.machines.user.tracebacks import locate_error
 from zraft.machines.user.versions import check_for_new_cluster
+from zraft.machines.validation_errors import without_inputs
 from zraft.raft.types import FEATURE_LEVEL, Membership
 
 _NODE = "n1"

@@ -23,6 +23,7 @@ from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.releases import VERSION
 from zraft.system.clock import monotonic
+from zraft.system.traffic import set_user_timeout, traffic_of
 from zraft.wire import handshakes, names, sockets, split_brain
 from zraft.wire.addressing import Misdirected, OlderGeneration, OtherCluster, misled
 from zraft.wire.codec import REPLY_BYTES_MAX, REPLY_KINDS, Codec, new_boot_id
@@ -31,7 +32,6 @@ from zraft.wire.handshakes import Handshakes
 from zraft.wire.requests import Hello, OpenSession, Outcome, Reply, Request
 from zraft.wire.sockets import Socket, SocketFactory
 from zraft.wire.waiting import readable
-lazy from zraft.system.traffic import set_user_timeout, traffic_of
 
 ROUND_TRIP_MAX_S = 0.5
 """A connection on which nothing has arrived for so long counts as silent."""

@@ -6,6 +6,7 @@ A run *quits* if its work ends by itself, and *ends* when its last callback has 
 import inspect
 import logging
 import threading
+import traceback
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextvars import ContextVar
@@ -28,6 +29,8 @@ class Callbacks:
     """The user's callbacks of a singleton, validated at once so that they do not fail later in another thread."""
 
     def __init__(self, on_start: Callback, on_stop: Callback, run: Callback, *, takes_coroutines: bool) -> None:
+        # The first traceback imports modules. That fails later if a callback fails for lack of file descriptors.
+        traceback.format_exception(Exception())
         for name, each in {"on_start": on_start, "on_stop": on_stop, "run": run}.items():
             if each is not None and not callable(each):
                 raise WrongArgument(f"{name} must be a function, not {type(each).__name__}; pass it without ()")

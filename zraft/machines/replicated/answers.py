@@ -20,8 +20,8 @@ from typing import Any
 
 import msgspec
 
+from zraft.machines import validation_errors
 from zraft.machines.old_data import legacy
-from zraft.machines.replicated import models
 from zraft.machines.replicated.annotations import has_class, mistakes_in
 from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.reader import read
@@ -146,8 +146,8 @@ class Errors:
             plain_table = checked.write([(name, stand_in, ANY)], has_links=False, rules=rules)[0]
             return Part("", msgspec.Raw(encode(plain_table)))
 
-        has_details = rules.is_current and models.is_validation_error(type(error))
-        arguments = models.arguments_of(error) if has_details else error.args
+        has_details = rules.is_current and validation_errors.is_validation_error(type(error))
+        arguments = validation_errors.arguments_of(error) if has_details else error.args
         # An argument has no name, so it may fit any annotation. An attribute tries only that of its own name.
         raised.args = [part("args", each, shapes) for each in arguments]
         raised.attributes = {
@@ -214,8 +214,8 @@ def require_subclasses(records: Iterable[tuple[Any, Any, Any]], enabled: Contain
 
 def rebuilt(kind: Any, args: list[Any], attributes: Mapping[str, Any]) -> Exception:
     """Create an exception without calling its `__init__`, which may take other arguments."""
-    if models.is_validation_error(kind):
-        return models.validation_error(*args)
+    if validation_errors.is_validation_error(kind):
+        return validation_errors.validation_error(*args)
     try:
         error: Exception = kind.__new__(kind, *args)
     except TypeError:  # Its `__new__` takes other arguments too.

@@ -20,6 +20,7 @@ from uuid import UUID
 
 import msgspec
 
+from zraft.machines import validation_errors
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.records import layout_of
 from zraft.machines.replicated.real_time import Real
@@ -201,8 +202,12 @@ def _violations(value: Any, member: Member, path: str) -> Iterator[str]:
         try:
             _validator(kind, member.limits)(value)
         except (ValueError, TypeError) as error:
-            is_invalid = models.is_validation_error(type(error))
-            why = models.arguments_of(error)[1][0][2] if is_invalid else "Its limits do not fit the type of the input"
+            is_invalid = validation_errors.is_validation_error(type(error))
+            why = (
+                validation_errors.arguments_of(error)[1][0][2]
+                if is_invalid
+                else "Its limits do not fit the type of the input"
+            )
             yield f"{why} - at `{path}`"
     for step, members in member.parts.items():
         place = path + (step if step.startswith(".") else f"[{step}]")

@@ -20,6 +20,7 @@ from typing import Any, Literal, get_args, get_origin
 
 import msgspec
 
+from zraft.machines import validation_errors
 from zraft.machines.error_text import text_of
 from zraft.machines.replicated import models
 from zraft.machines.replicated.annotations import PLAIN, SEQUENCE, conversion_for, default_of, has_class, set_field
@@ -290,7 +291,7 @@ class Converter:
             return models.validated(record.kind, value)
         except ValueError as error:
             has_secret = any(has_class(each.type, models.is_secret) for each in record.fields.values())
-            cause = models.without_inputs(error) if has_secret else error
+            cause = validation_errors.without_inputs(error) if has_secret else error
         raise Misfit(text_of(cause)) from cause
 
 
