@@ -32,7 +32,7 @@ _LATE_CONDITION = "late condition"
 """The key in `_once` of the condition that is created after the future has finished without one."""
 _FATE = "fate"
 """The key in `_once` for which cancelling and starting race. Its value is CANCELLED or RUNNING."""
-_TOO_LATE = sentinel("_TOO_LATE")
+_TOO_LATE: Any = sentinel("_TOO_LATE")
 """What the finishing thread stores in place of a condition, if no thread has waited yet."""
 _HELD_S = 0.25
 """The timeout for acquiring a future's condition. A running thread holds it for much less."""
