@@ -59,14 +59,14 @@ def test_voter_without_its_data_that_is_down_is_missing_once() -> None:
 
 
 def test_ok_says_what_the_leader_script_does() -> None:
-    done = status("n2", has_script=True, script=ScriptRun("done", 4, 10_000, "exit code 0", readiness="ready"))
+    done = status("n2", has_job=True, script=ScriptRun("done", 4, 10_000, "exit code 0", readiness="ready"))
     assert verdict(n2=done)[2] == "The job is active on n2 (its leader hook succeeded 10 s ago)."
     example = status("n2", script=ScriptRun("done", 4, 10_000, "exit code 0", is_bundled=True, readiness="ready"))
     assert verdict(n2=example)[2] == ""
-    runs = status("n2", has_script=True, script=ScriptRun("runs", 4, 10_000, readiness="ready"))
+    runs = status("n2", has_job=True, script=ScriptRun("runs", 4, 10_000, readiness="ready"))
     assert verdict(n2=runs)[2] == "The job has been running on n2 for 10 s."
     lease = LeaseView("n1", 3, 90, False, "the job to stop on n1, 3.4 s at most", free_in_ms=3_400)
-    waits = status("n2", has_script=True, office=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
+    waits = status("n2", has_job=True, office=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
     assert (
         verdict(n2=waits)[2]
         == "The job may be down. n2 starts it within 4 s, when it is certain to have stopped on n1."
@@ -146,7 +146,7 @@ def test_failing_script_is_not_blamed_on_dead_nodes() -> None:
 
 def test_wait_of_a_leader_of_the_previous_release_is_read_from_its_text() -> None:
     lease = LeaseView("n1", 3, 90, False, "the script of n1 (term 3) to end, 3.4 s at most, with its follower script")
-    advice = verdict(n2=status("n2", has_script=True, office=lease))[2]
+    advice = verdict(n2=status("n2", has_job=True, office=lease))[2]
     assert advice == "The job may be down. n2 starts it within 4 s, when it is certain to have stopped on n1."
 
 
@@ -160,10 +160,10 @@ def test_newer_run_on_a_silent_node_ends_the_failure() -> None:
 
 def test_later_success_elsewhere_ends_the_failure() -> None:
     done = ScriptRun("runs", 5, 100, readiness="starting")
-    level, _, advice = verdict(n4=status("n4", script=FAILED), n2=status("n2", has_script=True, script=done))
+    level, _, advice = verdict(n4=status("n4", script=FAILED), n2=status("n2", has_job=True, script=done))
     assert level is Level.DEGRADED and "its backoff lasts" in advice
     soon = msgspec.structs.replace(FAILED, retry_ms=1_000)
-    level, _, advice = verdict(n4=status("n4", script=soon), n2=status("n2", has_script=True, script=done))
+    level, _, advice = verdict(n4=status("n4", script=soon), n2=status("n2", has_job=True, script=done))
     assert (level, advice) == (
         Level.OK,
         "The job is starting on n2.  The job failed earlier on n4. Run: zraft job history",
@@ -376,7 +376,7 @@ def test_conflict_is_the_advice() -> None:
 def test_script_that_runs_nowhere_for_seconds_is_not_ok(led_s, run_term, level) -> None:
     run = ScriptRun("ended" if run_term == 1 else "runs", run_term, 0, readiness="" if run_term == 1 else "ready")
     outage = Outage(lasted_ms=led_s * 1_000 if run_term == 1 else 0, allowed_ms=3_000)
-    found, _, advice = verdict(n2=status("n2", has_script=True, role_s=led_s, script=run, outage=outage))
+    found, _, advice = verdict(n2=status("n2", has_job=True, role_s=led_s, script=run, outage=outage))
     assert (found, "The job is not running" in advice) == (level, level is Level.DEGRADED)
 
 
@@ -385,7 +385,7 @@ def test_script_that_runs_nowhere_for_seconds_is_not_ok(led_s, run_term, level) 
     [(False, True, Level.DEGRADED), (True, False, Level.OK), (False, False, Level.OK), (None, True, Level.OK)],
 )
 def test_leader_without_the_script_that_others_have_is_not_ok(leader, other, level) -> None:
-    found, _, advice = verdict(n2=status("n2", has_script=leader, role_s=1), n4=status("n4", has_script=other))
+    found, _, advice = verdict(n2=status("n2", has_job=leader, role_s=1), n4=status("n4", has_job=other))
     assert (found, "since the leader n2 has none. It is configured on n4" in advice) == (level, level is Level.DEGRADED)
 
 
@@ -465,7 +465,7 @@ def test_slow_nodes_are_named_and_keep_the_level() -> None:
 def test_script_without_a_deadline_is_not_said_to_run_nowhere() -> None:
     lease = LeaseView("n1", 3, 0, False, "proof", unbounded=True)
     outage = Outage(lasted_ms=60_000, allowed_ms=3_000)
-    level, _, advice = verdict(n2=status("n2", has_script=True, office=lease, outage=outage))
+    level, _, advice = verdict(n2=status("n2", has_job=True, office=lease, outage=outage))
     assert (level, advice) == (Level.DEGRADED, "The job may still be running on n1. The leader waits for proof.")
 
 
@@ -478,12 +478,12 @@ def test_script_without_a_deadline_is_not_said_to_run_nowhere() -> None:
     ],
 )
 def test_check_that_has_never_passed_gets_its_likely_cause(failure: str, cause: str) -> None:
-    failed = Condition(has_script=True, check_failure=failure, check_failed_term=3)
-    holder = Condition(has_script=True, is_holder=True, is_unproven=True)
+    failed = Condition(has_job=True, check_failure=failure, check_failed_term=3)
+    holder = Condition(has_job=True, is_holder=True, is_unproven=True)
     assert cause in verdict(n1=status("n1", condition=failed), n2=status("n2", condition=holder))[2]
 
 
 @pytest.mark.parametrize(("free_in_ms", "within"), [(3_020, "3 s"), (3_060, "4 s")])
 def test_wait_for_the_last_holder_is_rounded_up_from_its_tenths(free_in_ms: int, within: str) -> None:
     lease = LeaseView("n1", 3, 90, False, "any words", free_in_ms=free_in_ms)
-    assert f"n2 starts it within {within}," in verdict(n2=status("n2", has_script=True, office=lease))[2]
+    assert f"n2 starts it within {within}," in verdict(n2=status("n2", has_job=True, office=lease))[2]

@@ -19,7 +19,7 @@ LEADER = Status("n1", "", "leader", 1, "n1", None, 1, 1, 1, 0, 9, True, 1.0, 1)
 
 
 @pytest.mark.parametrize(
-    ("run", "has_script", "text"),
+    ("run", "has_job", "text"),
     [
         (None, False, "-- CMD"),
         (ScriptRun("done", 1, 0, is_bundled=True), False, "-- CMD"),
@@ -28,13 +28,13 @@ LEADER = Status("n1", "", "leader", 1, "n1", None, 1, 1, 1, 0, 9, True, 1.0, 1)
         (ScriptRun("done", 1, 0), True, "The leader hook succeeded"),
     ],
 )
-def test_page_says_how_to_add_a_script(run, has_script, text) -> None:
-    status = msgspec.structs.replace(LEADER, script=run, has_script=has_script)
+def test_page_says_how_to_add_a_script(run, has_job, text) -> None:
+    status = msgspec.structs.replace(LEADER, script=run, has_job=has_job)
     assert text in script_state([NodeRow("n1", "*", "LEADER", None, 0, status, "")])[1]
 
 
 def test_page_does_not_wait_for_the_bundled_script_of_a_silent_node() -> None:
-    status = msgspec.structs.replace(LEADER, script=ScriptRun("runs", 1, 0, is_bundled=True), has_script=False)
+    status = msgspec.structs.replace(LEADER, script=ScriptRun("runs", 1, 0, is_bundled=True), has_job=False)
     assert script_state([NodeRow("n1", " ", "paused", None, 0, status, "")])[1] == NO_SCRIPT
 
 

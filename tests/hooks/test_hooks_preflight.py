@@ -115,7 +115,7 @@ def test_installation_that_was_deleted_with_its_release_is_found(job, monkeypatc
 
 @pytest.mark.parametrize("is_required", [False, True])
 def test_node_that_fails_is_the_last_resort(is_required):
-    node = Condition(job_failure="there is no file /job", is_check_required=is_required, has_script=True)
+    node = Condition(job_failure="there is no file /job", is_check_required=is_required, has_job=True)
     assert (rank_of(node), trouble_of(node)) == (Rank.UNFIT, "it cannot start the job: there is no file /job")
 
 

@@ -31,12 +31,12 @@ def saved(project, line="exec python3 job.py", *, variables="A=1\nB=2\n", leader
     return load_file_alone(str(file))
 
 
-def answer(name, config, *, release="r1", priority=1, has_script=True):
+def answer(name, config, *, release="r1", priority=1, has_job=True):
     report = msgspec.to_builtins(Report(config.path, settings_of(config, "n1"), True, release=release))
     return msgspec.structs.replace(
         status(name, "follower", 1, None),
         settings=report,
-        has_script=has_script,
+        has_job=has_job,
         condition=Condition(priority),
         host=socket.gethostname(),
     )
@@ -78,7 +78,7 @@ def test_equal_jobs_in_other_directories_are_equal(tmp_path, job):
     assert drift.job_warning({"n1": answer("n1", saved(tmp_path / "a", **job)), "n2": answer("n2", other)}) == ""
 
 
-@pytest.mark.parametrize("third", [{"release": None}, {"priority": 0}, {"has_script": False}])
+@pytest.mark.parametrize("third", [{"release": None}, {"priority": 0}, {"has_job": False}])
 def test_older_nodes_and_tie_breakers_are_left_out(tmp_path, third):
     config = saved(tmp_path)
     answers = {"n1": answer("n1", config, release="r2"), "n3": answer("n3", config, **third)}
@@ -139,7 +139,7 @@ def test_edited_sample_needs_a_reload(tmp_path):
     sample = tmp_path / "leader.sh"
     sample.write_text((bundled.DIRECTORY / "leader.sh").read_text())
     config = saved(tmp_path, leader={"run": [str(sample)]})
-    answers = {"n1": answer("n1", config, has_script=False)}
+    answers = {"n1": answer("n1", config, has_job=False)}
     assert unapplied_edits(config, answers) == []
     sample.write_text("#!/bin/sh\nsleep 60\n")
     (warning,) = unapplied_edits(config, answers)

@@ -29,6 +29,6 @@ def test_advice_for_a_failed_run_names_a_drained_node():
     [(0, True, ["n1 leads only until another node can: it has priority 0."]), (0, False, []), (1, True, [])],
 )
 def test_tie_breaker_that_leads_is_reported_only_if_there_is_a_job(priority, has_job, found):
-    condition = Condition(priority=priority, has_script=has_job)
+    condition = Condition(priority=priority, has_job=has_job)
     leader = replace(status("n1", "leader", 1, "n1"), voters=["n1"], condition=condition)
     assert unfit_nodes(voter_count({"n1": leader}), leader) == found

@@ -150,7 +150,7 @@ def test_ok_means_that_a_standby_has_the_job(lacking, drained, level):
         ({"priority": 0}, {}, Takeover.TIE_BREAKER),
         ({"check_failure": "exit code 1"}, {}, Takeover.UNFIT),
         ({"declines": True}, {}, Takeover.UNFIT),
-        ({}, {"has_script": False}, Takeover.LACKS_JOB),
+        ({}, {"has_job": False}, Takeover.LACKS_JOB),
         ({}, {"drained": ("n2",), "last_applied": 999}, Takeover.DRAINED),
         ({}, {"stays_out": "out"}, Takeover.STALLED),
     ],

@@ -385,8 +385,8 @@ class Witness:
         leader = statuses.get(views.pop()[0])
         if leader is None or leader.office is None:
             return None
-        holders = [node for node, status in statuses.items() if status.has_script and status.condition.is_holder]
-        if leader.office.stop is not None or not leader.has_script or self._is_blocked(leader):
+        holders = [node for node, status in statuses.items() if status.has_job and status.condition.is_holder]
+        if leader.office.stop is not None or not leader.has_job or self._is_blocked(leader):
             return None if holders else leader
         run = leader.script
         has_started = run is not None and run.term == leader.term and run.state == RunState.DONE

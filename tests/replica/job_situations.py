@@ -82,8 +82,8 @@ def without_job(statuses, *names):
     """Return the statuses as they would be if these nodes had no job."""
     changed = dict(statuses)
     for name in names:
-        condition = replace(statuses[name].condition, has_script=False)
-        changed[name] = replace(statuses[name], has_script=False, script=None, condition=condition)
+        condition = replace(statuses[name].condition, has_job=False)
+        changed[name] = replace(statuses[name], has_job=False, script=None, condition=condition)
     return changed
 
 

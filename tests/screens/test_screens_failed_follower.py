@@ -25,10 +25,10 @@ CONFIG = config.load(ROOT / "config/cluster.yaml")
 
 def node(name, **fields):
     role = "leader" if name == "n1" else "follower"
-    status = Status(name, f"ipc://{name}", role, 4, "n1", None, 9, 9, 9, 1, 900, True, 50.0, 1, has_script=True)
+    status = Status(name, f"ipc://{name}", role, 4, "n1", None, 9, 9, 9, 1, 900, True, 50.0, 1, has_job=True)
     lease = LeaseView("n1", 4, 6_000, held=True)
     return replace(
-        status, **{"voters": ["n1", "n2", "n3"], "office": lease, "condition": Condition(has_script=True)} | fields
+        status, **{"voters": ["n1", "n2", "n3"], "office": lease, "condition": Condition(has_job=True)} | fields
     )
 
 
@@ -36,12 +36,12 @@ def failed(name, *, is_stuck=True, how="exit code 1", line=LINE):
     path = PATH if is_stuck else ""
     warnings = [f"the follower hook failed ({how}): zraft hooks history"]
     warnings += [f"the follower hook that must succeed is in {path}"] if path else []
-    own = Condition(has_script=True, follower_failure=how, is_cleanup_stuck=is_stuck, to_repair=path)
+    own = Condition(has_job=True, follower_failure=how, is_cleanup_stuck=is_stuck, to_repair=path)
     return node(name, condition=own, warnings=warnings, follower_output=line)
 
 
 def cluster(*others):
-    leader = node("n1", script=ScriptRun("runs", 4, 5_000), condition=Condition(has_script=True, is_holder=True))
+    leader = node("n1", script=ScriptRun("runs", 4, 5_000), condition=Condition(has_job=True, is_holder=True))
     return {each.node: each for each in (leader, node("n2"), node("n3"), *others)}
 
 

@@ -17,14 +17,12 @@ FACTS = {
     "changed": {"leader_changed_failure": "exit code 1"},
     "pending": {"is_pending": True},
     "holder": {"is_holder": True},
-    "scriptless": {"has_script": False},
+    "scriptless": {"has_job": False},
 }
 
 
 def node(facts):
-    return Condition(
-        **{"has_script": True} | {key: value for word in facts.split() for key, value in FACTS[word].items()}
-    )
+    return Condition(**{"has_job": True} | {key: value for word in facts.split() for key, value in FACTS[word].items()})
 
 
 def judged(facts):

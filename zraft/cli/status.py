@@ -272,7 +272,7 @@ def as_json(
         shown["fitness_reason"] = condition and why_not_fit(condition)
         loss = predicted_host_loss(answer, all_answers or answers)
         shown["host_loss_ms"] = loss and (loss.power_off_ms or loss.pause_ms)
-        run = run_of(answer) if answer and answer.has_script else None
+        run = run_of(answer) if answer and answer.has_job else None
         shown["readiness"] = run and run.readiness
         shown["script_command"], shown["script_pid"] = job_of(answer)
         shown["script_restarts"] = answer and answer.script and answer.script.restarts

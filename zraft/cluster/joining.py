@@ -54,7 +54,7 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
         text = machine.text(welcome.node, token.cluster, token.cluster_id, shared)
         settings = machine.checked(text)
         machine.write(text, [pair_of(key) for key in welcome.secret], welcome.members)
-    if welcome.has_script and settings.hooks.leader is None and machine.priority != 0:
+    if welcome.has_job and settings.hooks.leader is None and machine.priority != 0:
         note(
             f"the leader has a job, and {welcome.node} has none; jobs and hooks are not copied:"
             " see zraft help run-a-job"

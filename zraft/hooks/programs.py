@@ -249,7 +249,7 @@ class HookSettings(msgspec.Struct, frozen=True, dict=True):
         return self.programs.get("leader", _NO_HOOK)
 
     @property
-    def has_script(self) -> bool:
+    def has_job(self) -> bool:
         """Whether there is a leader hook other than the bundled one."""
         return not self.leader.is_bundled
 

@@ -20,7 +20,7 @@ class Lines(NamedTuple):
 
     output: tuple[Decoded, ...] = ()
     log: tuple[Decoded, ...] = ()
-    has_scripts: bool = False
+    has_hooks: bool = False
     """Whether a node is known to have a job or a hook of the user."""
 
 
@@ -38,8 +38,8 @@ class Tails:
         match each.body:
             case LogEvent():
                 _keep(self._log, each)
-            case Status(has_script=bool(has_script)):
-                self._is_of_user[each.event.node, "leader"] = has_script
+            case Status(has_job=bool(has_job)):
+                self._is_of_user[each.event.node, "leader"] = has_job
             case HookEvent() as run:
                 self._add_hook(each, run)
 

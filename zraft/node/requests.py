@@ -180,7 +180,7 @@ class ClientRequests:
 
     def _tell_settings(self, client: bytes, request: StatusRequest) -> None:
         """Answer with the settings. They name the release of the job, so `hold` waits until a thread has read that."""
-        has_job = self._scripts.scheduler.settings.has_script
+        has_job = self._scripts.scheduler.settings.has_job
         if not (has_job and self.release_link.hold(self._job.config, client, request, self._clock.now_ms())):
             self._transport.reply(client, self._status_with_settings(request))
 
@@ -193,7 +193,7 @@ class ClientRequests:
             self._job.report,
             script_pid=run.pid,
             script_lines=run.last_lines,
-            release=self.release_link.name if scheduler.settings.has_script else None,
+            release=self.release_link.name if scheduler.settings.has_job else None,
             debts_at_start=msgspec.to_builtins(scheduler.settings.debts),
         )
         status = msgspec.to_builtins(replica.status(request.log, request.until, with_values=True, with_private=True))

@@ -101,7 +101,7 @@ class StatusReporter(msgspec.Struct):
             office=self.scripts.view(clock.now_ms()),  # The script lease.
             role_s=round((clock.now_ms() - self.role_since) / 1_000, 1),
             script=script,
-            has_script=scheduler.settings.has_script,
+            has_job=scheduler.settings.has_job,
             differences=list(self.differences.by_machine.values()),
             lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
             store_bytes=self.machines.quota.used_bytes,

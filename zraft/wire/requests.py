@@ -626,7 +626,7 @@ class Status(msgspec.Struct, frozen=True):
     """The name of its host, container or pod."""
     hosts: dict[NodeId, str] = {}
     """On a replica that is found by DNS: the host that each replica had when it last answered."""
-    has_script: bool | None = None
+    has_job: bool | None = msgspec.field(default=None, name="has_script")
     """Whether it has a leader hook other than the bundled one."""
     side: Side | None = None
     """Its generation, as it sees that."""
@@ -738,7 +738,7 @@ class Welcome(msgspec.Struct, frozen=True):
     """The options of the leader that all nodes should have alike, by section."""
     secret: tuple[str, ...]
     """The keys in the secret file."""
-    has_script: bool = False
+    has_job: bool = msgspec.field(default=False, name="has_script")
     """Whether the leader has a job of the user."""
     floating_ips: tuple[str, ...] | None = None
     """The leader's floating IPs, without prefix lengths; None from a tie-breaker."""

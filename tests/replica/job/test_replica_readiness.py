@@ -119,7 +119,7 @@ def test_line_of_the_address_holder_is_not_the_last_line_of_the_job():
 
 
 def test_late_news_of_an_earlier_crash_counts():
-    history, run = RunHistory("n2", has_script=True), Course(4, 1, Readiness.FAILED, lasted_ms=10)
+    history, run = RunHistory("n2", has_job=True), Course(4, 1, Readiness.FAILED, lasted_ms=10)
     history.follow(run)
     assert history.heard(RunSummary((3, 9), "n1", False, Crashes(2, 500)))
     history.follow(run)
@@ -357,8 +357,8 @@ def test_wait_ignores_an_earlier_failure_and_exit_code_75():
 
 @pytest.mark.parametrize(("had_job", "since"), [(False, 60_000), (True, 0)])
 def test_time_without_a_job_is_no_outage(had_job, since):
-    history = RunHistory("n1", has_script=had_job)
+    history = RunHistory("n1", has_job=had_job)
     history.observe(1, 0, has_leader=True, is_paused=False)
-    history.job_changed(has_script=True)
+    history.job_changed(has_job=True)
     history.observe(1, 60_000, has_leader=True, is_paused=False)
     assert history.unready_since == since

@@ -46,7 +46,7 @@ def test_both_nodes_record_and_log_the_reason(fault, reason, failure, sentence):
         (Condition(declines=True, priority=0), "declines", "it cannot run the job"),
         (Condition(is_drained=True), "drained", "drained"),
         (Condition(), "no_job", "it has no job"),
-        (Condition(has_script=True), "unfit", "it has no floating IP"),
+        (Condition(has_job=True), "unfit", "it has no floating IP"),
         (Condition(follower_failure="signal 9"), "unfit", "its follower hook failed (signal 9)"),
     ],
 )

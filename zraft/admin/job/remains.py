@@ -6,7 +6,7 @@ current reports.
 
 `Facts` is what all nodes have reported, and `own` is one node's `Condition`: its report on its hooks. The *cleanup* is
 the run of the follower hook that stops the service. A node *owes* it if it has given the job up, and the cleanup has
-not succeeded yet. In names, "script" means a hook: `has_script` says that the node has a leader hook.
+not succeeded yet.
 """
 
 from collections.abc import Iterator
@@ -64,7 +64,7 @@ def _reported(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:
     run = facts.runs.get(name)
     # `told` is the run as the node has reported it. A bundled hook is zraft's example, and not the user's job.
     is_running = run is not None and run.state is RunState.RUNS and not run.told.is_bundled
-    if is_running or own.has_unfinished_run or (own.is_holder and own.has_script):
+    if is_running or own.has_unfinished_run or (own.is_holder and own.has_job):
         text = f"the job has not ended on {name}: end the processes that zraft status names"
         return Remnant(name, Kind.UNFINISHED_RUN, text)
     if own.is_cleanup_stuck or (own.cleanup == Cleanup.FAILED and own.owes_cleanup):

@@ -5,7 +5,7 @@ deadline at which the holder ends the job. While hooks are paused it has none, a
 holder's removal, the cluster assumes that its job has ended, and starts the job elsewhere. So the operator must confirm
 that the host is off. The whole argument is in steps 7 and 10 of `zraft.hooks.deciding.guarantee`.
 
-In a status, `has_script` says whether the node has a leader hook, and `script` is its last run of that hook.
+In a status, `script` is the node's last run of the leader hook.
 """
 
 from collections.abc import Collection
@@ -30,7 +30,7 @@ def unbounded_lease(statuses: Statuses, removed: Collection[NodeId]) -> LeaseVie
         return None
     holder = statuses.get(lease.node or "")
     # A holder without a leader hook runs no job, unless the record of the newest run still names it.
-    if holder is not None and holder.has_script is False and newest_summary(known).node != lease.node:
+    if holder is not None and holder.has_job is False and newest_summary(known).node != lease.node:
         return None
     return lease if lease.unbounded else None
 

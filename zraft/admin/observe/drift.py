@@ -118,7 +118,7 @@ def disagreements(answers: Answers) -> Iterator[str]:
             listed = ", ".join(f"{value} on {names}" for value, names in values.items())
             yield f"{key} differs between nodes: {listed}; give all the same value, and restart them"
     # For each node with a leader hook: whether it also has a follower hook.
-    cleans = {name: _has_script(each, "follower") for name, each in members.items() if _has_script(each, "leader")}
+    cleans = {name: _has_hook(each, "follower") for name, each in members.items() if _has_hook(each, "leader")}
     if len({*cleans.values()}) > 1:
         lacking = " ".join(name for name in cleans if not cleans[name])
         yield (
@@ -131,7 +131,7 @@ def job_reports(answers: Answers) -> dict[NodeId, Report]:
     candidates = {
         name: each
         for name, each in answers.items()
-        if each and each.has_script and not is_removed(each, answers.values())
+        if each and each.has_job and not is_removed(each, answers.values())
         if each.condition is None or each.condition.priority > 0
     }
     return reports(candidates)
@@ -142,7 +142,7 @@ def job_warning(answers: Answers) -> str:
     return compare.warning(job_reports(answers))
 
 
-def _has_script(report: Report, event: str) -> bool:
+def _has_hook(report: Report, event: str) -> bool:
     """Return whether the user has configured the hook for `event` on a node."""
     setting = report.settings.get(f"hooks.{event}.run", Setting())
     return setting.value is not None and setting.origin != DEFAULT_OF_UP

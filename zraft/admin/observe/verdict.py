@@ -174,8 +174,8 @@ def _notes(job: JobState, leader: Status) -> tuple[str, ...]:
 
 def _without_standby(nodes: VoterCount, leader: Status) -> str:
     """Return a warning if only the leader has the job: the store survives its loss, but the service does not."""
-    others = {nodes.known[name].has_script for name in nodes.answering if name != leader.node}
-    return "No other node has the job." if leader.has_script and others == {False} else ""
+    others = {nodes.known[name].has_job for name in nodes.answering if name != leader.node}
+    return "No other node has the job." if leader.has_job and others == {False} else ""
 
 
 def _unseen_nodes(nodes: VoterCount, processes: Processes) -> Finding | None:

@@ -76,7 +76,7 @@ def _knows_of_job(status: Status | None) -> bool:
     if status is None or status.condition is None:
         return False
     newest = status.condition.runs  # The node's summary of the newest run anywhere.
-    return status.condition.has_script or (newest is not None and bool(newest.node))
+    return status.condition.has_job or (newest is not None and bool(newest.node))
 
 
 def _keys(run: JobRun, now_ms: int) -> dict[str, Any]:

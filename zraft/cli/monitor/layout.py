@@ -304,7 +304,7 @@ def _overview(scene: Scene, look: Look, columns: int, room: int, style: _Style) 
     pane_height = min(max(_PANE_MIN, int(room * _PANE_SHARE)), room - _HAPPENED_MIN)
     if scene.lines is None or look.view == "entries" or pane_height <= 1:
         return _happened(scene, look, columns, room, extra=explanation, style=style)
-    if scene.lines.has_scripts and not scene.lines.output:
+    if scene.lines.has_hooks and not scene.lines.output:
         pane_height = _EMPTY_PANE
     timeline = _happened(scene, look, columns, room - pane_height, extra=explanation, style=style)
     if room - len(timeline) > _PANE_MIN:
@@ -315,8 +315,8 @@ def _overview(scene: Scene, look: Look, columns: int, room: int, style: _Style) 
 
 def _pane(lines: Lines, count: int) -> list[str]:
     """Return a title and the newest `count` lines of the job and its hooks, or of the nodes' log if there are none."""
-    title = "JOB AND HOOK OUTPUT" if lines.has_scripts else "NODE LOGS"
-    events = lines.output if lines.has_scripts else lines.log
+    title = "JOB AND HOOK OUTPUT" if lines.has_hooks else "NODE LOGS"
+    events = lines.output if lines.has_hooks else lines.log
     texts = [f"  {log_text(each, is_short=True)}" for each in events[-count:]] or ["  no recent lines"]
     return [f"{title} (newest last; l: more)", *texts]
 

@@ -162,7 +162,7 @@ def _is_locked(settings: Config, node: NodeId) -> bool:
 
 def _has_job(status: Status) -> bool:
     """Return whether a node has a job of the user, and runs it or is about to."""
-    return bool(status.has_script) and status.leader == status.node
+    return bool(status.has_job) and status.leader == status.node
 
 
 def _by_text(texts: Mapping[NodeId, str]) -> list[str]:

@@ -34,8 +34,8 @@ def _notes(found: dict[NodeId, list[str]]) -> list[str]:
 def _edited_sample(status: Status | None, report: Report) -> str | None:
     """Return the file of the leader hook if it was the unchanged sample at the node's start, and is no longer."""
     run: list[str] | None = report.settings["hooks.leader.run"].value
-    # `has_script` is False if the node has taken its leader hook for the sample.
-    if status is None or status.has_script is not False or not run:
+    # `has_job` is False if the node has taken its leader hook for the sample.
+    if status is None or status.has_job is not False or not run:
         return None
     script = Script.parse(run)
     file = bundled.file_of(script)

@@ -94,7 +94,7 @@ class JobReader:
     def add(self, event: Event) -> None:
         """Take in an event of any kind. A node that has not answered is asked again after its next status."""
         status = data_as(event, Status) if event.kind == "status" else None
-        if status is not None and status.has_script:
+        if status is not None and status.has_job:
             self._wanted[event.node] = event.boot_id
 
     def take(self) -> list[NodeJob]:

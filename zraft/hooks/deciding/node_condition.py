@@ -104,7 +104,7 @@ class ConditionTracker:
         """Return what decides whether this node may run the job."""
         retries = self._role_hooks.retries
         is_holder = self._life.is_holder
-        has_script = self._settings.has_script
+        has_job = self._settings.has_job
         # The events of all hooks that run, wait in the guard, or are still to be ordered.
         unfinished = {*self._role_hooks.notifications, *(run.event for run in self._runs.active.values())}
         awaits_leader = self._role_hooks.leader is None and "leader_changed" in self._settings.programs
@@ -134,19 +134,19 @@ class ConditionTracker:
             is_cleanup_stuck=self._is_cleanup_stuck,
             is_pending=is_busy or awaits_leader or is_unconfirmed or has_fault or bool(job_failure),
             is_holder=is_holder,
-            has_script=has_script,
-            has_addresses=self._settings.programs["leader"].addresses is not None if has_script else None,
+            has_job=has_job,
+            has_addresses=self._settings.programs["leader"].addresses is not None if has_job else None,
             is_cleaning=self._runs.is_cleaning or "follower" in self._role_hooks.asked,
             runs_role_hook=runs_role_hook if self._cleanups.has_hook else None,
             cleanup=self._cleanup() if self._cleanups.has_hook or self._awaits_other_cleanup else "",
             owes_cleanup=self._cleanups.is_owed,
             to_repair=self._cleanups.to_repair,
-            lacks_cleanup=self._cleanups.lacks_hook if has_script else None,
+            lacks_cleanup=self._cleanups.lacks_hook if has_job else None,
             has_power_off=self._settings.has_power_off,
             needs_clean_stop=self.needs_clean_stop,
             excused_term=self.excused_term,
             has_stuck_run=self._runs.stuck in self._runs.active,
-            has_unfinished_run=has_script and "leader" in unfinished and not is_holder,
+            has_unfinished_run=has_job and "leader" in unfinished and not is_holder,
             is_changing_job=self._retirement.successor is not None,
         )
 
@@ -263,4 +263,4 @@ class ConditionTracker:
         run = self._leader_hook.last.course
         has_crashed_early = self._leader_hook.last.has_crashed and run.lasted_ms < SERVED_AFTER_MS
         has_served = run.has_succeeded or (run.ready_until_ms is not None and not has_crashed_early)
-        return self._settings.has_script and not (run.term == term and has_served) and self._served_term != term
+        return self._settings.has_job and not (run.term == term and has_served) and self._served_term != term

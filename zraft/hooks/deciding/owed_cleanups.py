@@ -26,7 +26,7 @@ class Cleanups:
         self._are_of_earlier_boot = settings.cleanup.blocks and settings.rebooted_term > 0
         self._life = life
         self.debts = Debts(new_debt(settings), settings.debts, ignores_failures=not settings.retries("follower"))
-        has_opted_out = settings.has_script and bool(settings.cleanup.own) and not settings.cleanup.blocking
+        has_opted_out = settings.has_job and bool(settings.cleanup.own) and not settings.cleanup.blocking
         self.is_excused = has_opted_out and bool(self.debts.owed) and not settings.interrupted
         """Whether the earlier job counts as down, although its cleanup has not succeeded: the hook no longer blocks."""
         if self.debts.lost:

@@ -23,20 +23,20 @@ class RunHistory:
     _run = Course()
     """This node's last run: its term, its number and its readiness."""
 
-    def __init__(self, node: NodeId, *, has_script: bool) -> None:
+    def __init__(self, node: NodeId, *, has_job: bool) -> None:
         self._node = node
-        self._has_script = has_script
+        self._has_job = has_job
 
-    def job_changed(self, *, has_script: bool) -> None:
+    def job_changed(self, *, has_job: bool) -> None:
         """Follow another job of this node, or none. The time without a job was no outage."""
-        if not self._has_script:
+        if not self._has_job:
             self.unready_since = inf
-        self._has_script = has_script
+        self._has_job = has_job
         self.heard(self.newest)
 
     def heard(self, summary: RunSummary) -> bool:
         """Merge the summary that another node has sent; return whether it was new to this node."""
-        if summary.node == self._node and not self._has_script:  # The user has removed the job since.
+        if summary.node == self._node and not self._has_job:  # The user has removed the job since.
             # Replace the summary by an empty one of the same term, with a higher counter.
             summary = RunSummary((summary.version[0], summary.version[1] + 1))
         if summary.version > self.newest.version:
@@ -50,7 +50,7 @@ class RunHistory:
     def follow(self, run: Course, *, has_lost_processes: bool = False, has_cleanup: bool = False) -> None:
         """Summarize this node's last run, unless a later one is known."""
         newest_term, counter = self.newest.version
-        if not self._has_script or not run.term or run.term < newest_term:
+        if not self._has_job or not run.term or run.term < newest_term:
             return
         if run.seq != self._run.seq:
             self._before = self.newest

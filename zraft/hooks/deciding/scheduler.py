@@ -320,7 +320,7 @@ class HookScheduler:
     def change_variables(self, use: Callable[[], None]) -> None:
         """Call `use`, which gives the hooks new variables, once no check or cleanup needs the old ones."""
         self.rereading.keep(use)
-        if not (self.life.is_holder and self.settings.has_script):
+        if not (self.life.is_holder and self.settings.has_job):
             self.rereading.use_newest()
 
     @property
@@ -330,7 +330,7 @@ class HookScheduler:
             return False
         hook = self.leader_hook
         is_running = self.runs.leader_run in self.runs.active and self.runs.leader_run == hook.last.course.seq
-        return is_running and self.settings.has_script and not (hook.is_start_script or hook.last.has_crashed)
+        return is_running and self.settings.has_job and not (hook.is_start_script or hook.last.has_crashed)
 
     def finish(self, cause: StopCause, now_ms: float) -> list[ScriptOrder]:
         """Return the order that lets the job finish under its lease. If it is finishing, only the cause changes."""

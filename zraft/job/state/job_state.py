@@ -409,7 +409,7 @@ def has_fit_node(facts: Facts) -> bool:
         keeps_job = each.is_holder and not needs_new_run
         # A node above BARRED leads if no better one does. A check that has not run yet is not held against it.
         is_able = keeps_job or rank_of(replace(each, is_unchecked=False)) > Rank.BARRED
-        if is_able and (each.has_script or not facts.has_job):
+        if is_able and (each.has_job or not facts.has_job):
             return True
     return False
 
@@ -453,7 +453,7 @@ def _daemon_loop(facts: Facts, leader: Status) -> Fault | None:
 
 def _overdue_start(facts: Facts, leader: Status) -> Fault | None:
     """Find that the job has lacked a ready run for longer than an ordinary start takes."""
-    if not leader.has_script or not is_overdue(leader, facts.voters):
+    if not leader.has_job or not is_overdue(leader, facts.voters):
         return None
     if (run := _current_run(facts)) is not None:
         return None if run.readiness is Readiness.READY else Fault(Cause.SLOW_START, leader.node)
@@ -482,7 +482,7 @@ def _no_standby(facts: Facts, leader: Status) -> Fault | None:
     drained = tuple(
         name
         for name, each in facts.conditions.items()
-        if name != leader.node and each.is_drained and each.priority and each.has_script
+        if name != leader.node and each.is_drained and each.priority and each.has_job
     )
     concerned = drained or tuple(each.node for each in others)
     return Fault(Cause.NO_STANDBY, leader.node, concerned) if concerned else None

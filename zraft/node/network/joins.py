@@ -111,7 +111,7 @@ class Joins:
             members=self._addresses.of(self._raft.memberships.current),
             settings=shared_sections(config),
             secret=self._secret(),
-            has_script=job.leader is not None and not is_default(job.leader),
+            has_job=job.leader is not None and not is_default(job.leader),
             floating_ips=job.ips if self._raft.settings.priority else None,
             has_service=job.has_service_behind_ips,
         )

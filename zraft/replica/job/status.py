@@ -56,7 +56,7 @@ class ScriptStatus(msgspec.Struct):
         """
         lease_state = self.machines.lease_state
         role = self.raft.role
-        is_leader_with_job = isinstance(role, Leader) and self.scheduler.settings.has_script
+        is_leader_with_job = isinstance(role, Leader) and self.scheduler.settings.has_job
         waits_for, free_in_ms = self._wait(now) if is_leader_with_job else _Wait("")
         held = lease_state.held
         paused = lease_state.paused

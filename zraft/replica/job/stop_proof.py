@@ -102,7 +102,7 @@ class StopProof(msgspec.Struct):
             # The holder is silent. That is no obstacle only if the job is known, and known to have no cleanup.
             if leader.transfer.awaits_first_answers:
                 return _Lack(Awaits.LEADER)
-            knows_the_job = any(each.has_script or each.runs for each in reports.values())
+            knows_the_job = any(each.has_job or each.runs for each in reports.values())
             if stop.order.has_cleanup or self.knows_of_cleanup(leader) or not knows_the_job:
                 return _Lack(Awaits.REPORT, holder)
         elif reports[holder].is_holder or reports[holder].is_cleaning:
