@@ -71,7 +71,7 @@ def test_catalog_record_is_named_by_a_pair_or_a_uuid():
     ],
 )
 def test_removal_asks_only_if_the_job_may_keep_running(monkeypatch, *, is_paused, is_later, warning, questions, later):
-    leader = replace(LEADER, office=LeaseView("n2", 1, 0, True, paused=is_paused, unbounded=is_paused))
+    leader = replace(LEADER, script_lease=LeaseView("n2", 1, 0, True, paused=is_paused, unbounded=is_paused))
     statuses = {"n1": leader, "n2": replace(status("n2", "follower", 1, "n1"), has_job=True)}
     asked = []
     monkeypatch.setattr(removal, "ask_all", lambda _: (None, statuses))

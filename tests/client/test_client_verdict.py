@@ -66,7 +66,7 @@ def test_ok_says_what_the_leader_script_does() -> None:
     runs = status("n2", has_job=True, script=ScriptRun("runs", 4, 10_000, readiness="ready"))
     assert verdict(n2=runs)[2] == "The job has been running on n2 for 10 s."
     lease = LeaseView("n1", 3, 90, False, "the job to stop on n1, 3.4 s at most", free_in_ms=3_400)
-    waits = status("n2", has_job=True, office=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
+    waits = status("n2", has_job=True, script_lease=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
     assert (
         verdict(n2=waits)[2]
         == "The job may be down. n2 starts it within 4 s, when it is certain to have stopped on n1."
@@ -146,16 +146,16 @@ def test_failing_script_is_not_blamed_on_dead_nodes() -> None:
 
 def test_wait_of_a_leader_of_the_previous_release_is_read_from_its_text() -> None:
     lease = LeaseView("n1", 3, 90, False, "the script of n1 (term 3) to end, 3.4 s at most, with its follower script")
-    advice = verdict(n2=status("n2", has_job=True, office=lease))[2]
+    advice = verdict(n2=status("n2", has_job=True, script_lease=lease))[2]
     assert advice == "The job may be down. n2 starts it within 4 s, when it is certain to have stopped on n1."
 
 
 def test_newer_run_on_a_silent_node_ends_the_failure() -> None:
     lease = LeaseView("n1", 5, 90, False, "the job to stop on n1, 3.4 s at most", free_in_ms=3_400)
     failed = msgspec.structs.replace(FAILED, retry_ms=None)
-    assert verdict("n1", n2=status("n2", office=lease, script=failed))[0] == Level.DEGRADED
+    assert verdict("n1", n2=status("n2", script_lease=lease, script=failed))[0] == Level.DEGRADED
     own = msgspec.structs.replace(lease, term=4, waits_for="")
-    assert verdict("n1", n2=status("n2", office=own, script=failed))[0] == Level.FAILING
+    assert verdict("n1", n2=status("n2", script_lease=own, script=failed))[0] == Level.FAILING
 
 
 def test_later_success_elsewhere_ends_the_failure() -> None:
@@ -209,7 +209,7 @@ def test_no_supervisor_starts_a_node_again() -> None:
 
 def test_paused_scripts_are_no_success() -> None:
     paused = LeaseView("n1", 3, 90, False, "hooks are paused: zraft hooks resume", True)
-    level, text, advice = verdict(n2=status("n2", office=paused))
+    level, text, advice = verdict(n2=status("n2", script_lease=paused))
     assert (level, text.partition(". ")[2]) == (Level.DEGRADED, "Hooks are paused, so there is no failover.")
     assert advice.endswith("zraft hooks resume")
 
@@ -465,7 +465,7 @@ def test_slow_nodes_are_named_and_keep_the_level() -> None:
 def test_script_without_a_deadline_is_not_said_to_run_nowhere() -> None:
     lease = LeaseView("n1", 3, 0, False, "proof", unbounded=True)
     outage = Outage(lasted_ms=60_000, allowed_ms=3_000)
-    level, _, advice = verdict(n2=status("n2", has_job=True, office=lease, outage=outage))
+    level, _, advice = verdict(n2=status("n2", has_job=True, script_lease=lease, outage=outage))
     assert (level, advice) == (Level.DEGRADED, "The job may still be running on n1. The leader waits for proof.")
 
 
@@ -486,4 +486,4 @@ def test_check_that_has_never_passed_gets_its_likely_cause(failure: str, cause: 
 @pytest.mark.parametrize(("free_in_ms", "within"), [(3_020, "3 s"), (3_060, "4 s")])
 def test_wait_for_the_last_holder_is_rounded_up_from_its_tenths(free_in_ms: int, within: str) -> None:
     lease = LeaseView("n1", 3, 90, False, "any words", free_in_ms=free_in_ms)
-    assert f"n2 starts it within {within}," in verdict(n2=status("n2", has_job=True, office=lease))[2]
+    assert f"n2 starts it within {within}," in verdict(n2=status("n2", has_job=True, script_lease=lease))[2]

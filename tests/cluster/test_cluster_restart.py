@@ -27,7 +27,7 @@ def pretend(monkeypatch: pytest.MonkeyPatch, *, paused=True, holder=HOLDER, here
         rows = [{"node": name, "pid": pid, "state": "running", "role": None} for name in here]
         return SimpleNamespace(message=node, result={"node": node, "nodes": rows, "changes": {}, "notes": []})
 
-    leader = replace(status("b", "leader", 2, "b", commit=9), office=LeaseView("a", 1, 0, False, paused=paused))
+    leader = replace(status("b", "leader", 2, "b", commit=9), script_lease=LeaseView("a", 1, 0, False, paused=paused))
     control = SimpleNamespace(ask=ask, check_version=lambda timeout_s: None)
     monkeypatch.setattr(restart.ControlClient, "of", lambda settings: nullcontext(control))
     monkeypatch.setattr(restart.drift, "running", lambda settings: {"a": holder, "b": leader})

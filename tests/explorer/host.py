@@ -530,7 +530,7 @@ class Host:
         """Remove the running hook. The job stays in effect only if that was a leader hook whose effects last."""
         script = self.script
         self.script = None
-        claim = None if script is None else script.order["office"]  # Only a leader hook has one.
+        claim = None if script is None else script.order["script_lease"]  # Only a leader hook has one.
         if script is not None and not (claim and claim["lasting"]):
             self._has_effects = False
 

@@ -267,7 +267,7 @@ def test_leader_scripts_do_not_overlap(guard: GuardProcess, tmp_path: Path) -> N
         "timeout_ms": None,
         "grace_ms": 200,
         "deadline_ms": None,
-        **dict.fromkeys(("user", "office", "follows", "afterwards")),
+        **dict.fromkeys(("user", "script_lease", "follows", "afterwards")),
     }
     reports: list[dict] = []
 
@@ -297,7 +297,7 @@ def test_leader_scripts_do_not_overlap(guard: GuardProcess, tmp_path: Path) -> N
 
 def test_leader_script_starts_once_per_term() -> None:
     """Repeated changes of role in a term do not start it again."""
-    cluster = VirtualCluster(office=True).start()
+    cluster = VirtualCluster(script_lease=True).start()
     cluster.until(
         lambda: [node for node in cluster.running if "leader" in node.guard.told], "a node acquires the script lease"
     )

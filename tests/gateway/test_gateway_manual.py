@@ -49,7 +49,7 @@ def test_limits_of_the_page_are_those_of_the_code() -> None:
 
 def test_table_has_all_own_metrics_and_only_real_ones() -> None:
     status = Status("n1", "ipc://a", "leader", 3, "n1", "n1", 40, 39, 41, 5, 300, True, 9.5, 1)
-    status = replace(status, office=LeaseView("n1", 3, 0, held=True), store_bytes=1, store_bytes_max=2)
+    status = replace(status, script_lease=LeaseView("n1", 3, 0, held=True), store_bytes=1, store_bytes_max=2)
     text = text_of(Reading(status, Counters(), [], voter_count({"n1": status}), {"cert": 0})).decode()
     real = {*re.findall(r"^# TYPE (\w+)", text, re.MULTILINE)}
     cells = re.findall(r"^\| (`.*?) \|", PAGE.read_text().partition("## Probes and metrics")[2], re.MULTILINE)

@@ -40,7 +40,7 @@ def test_page_does_not_wait_for_the_bundled_script_of_a_silent_node() -> None:
 
 @pytest.mark.parametrize(("is_bundled", "output"), [(True, []), (False, ["hello"])])
 def test_page_shows_only_the_output_of_a_script_of_the_user(is_bundled: bool, output: list[str]) -> None:
-    status = msgspec.structs.replace(LEADER, office=LeaseView("n1", 1, 0, True, paused=True))
+    status = msgspec.structs.replace(LEADER, script_lease=LeaseView("n1", 1, 0, True, paused=True))
     printed = {"event": "leader", "state": "output", "line": "hello", "is_bundled": is_bundled}
     picture = Picture(Config((Node("n1", "", "", ""),)))
     for seq, (kind, data) in enumerate([("status", msgspec.to_builtins(status)), ("hook", printed)]):

@@ -32,7 +32,7 @@ class Guard:
     def lead(self, seq: int, deadline_ms: int = 600_000) -> None:
         """Order a `leader` run whose effects last, in the term `seq`, and what is to follow it."""
         after = run_order(seq + 1, "follower", "/f", follows=seq)
-        self.order(seq, "leader", office=lease(seq, lasting=True), deadline_ms=deadline_ms, afterwards=after)
+        self.order(seq, "leader", script_lease=lease(seq, lasting=True), deadline_ms=deadline_ms, afterwards=after)
 
     def finish(self, end: RunEnd = SUCCESS) -> None:
         self.queue.ended(end, self.now_ms)

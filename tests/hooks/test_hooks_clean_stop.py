@@ -13,7 +13,9 @@ def leading(end=SUCCESS, *, needs_clean_stop=True):
     guard = Guard()
     afterwards = run_order(2, "follower", "/f", follows=1) | {"retries": True}
     claim = lease(TERM, lasting=True)
-    guard.order(1, "leader", office=claim, deadline_ms=1_000, afterwards=afterwards, needs_clean_stop=needs_clean_stop)
+    guard.order(
+        1, "leader", script_lease=claim, deadline_ms=1_000, afterwards=afterwards, needs_clean_stop=needs_clean_stop
+    )
     guard.finish(end)
     return guard
 

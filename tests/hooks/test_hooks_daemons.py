@@ -81,7 +81,7 @@ def test_processes_count_as_lost_unless_they_were_helpers(daemon_exit, is_lost):
     ],
 )
 def test_planned_stop_signals_no_daemon_before_a_hook_that_blocks(cleanups, can_finish, awaits_stop_hook):
-    cluster = VirtualCluster(1, office=True)
+    cluster = VirtualCluster(1, script_lease=True)
     cluster.programs = {"leader": Program(("/start",)), **cleanups}
     node = cluster.start().led()
     cluster.until(lambda: node.guard.running == "leader")

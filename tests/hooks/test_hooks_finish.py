@@ -16,7 +16,7 @@ FINISH = {"kind": "finish", "seq": 1, "grace_ms": 600_000}
 @pytest.fixture
 def worker(guard):
     """Return the pid of a job that is finishing."""
-    guard.shell(1, "leader", WORKER, office=lease())
+    guard.shell(1, "leader", WORKER, script_lease=lease())
     pid = int(guard.until_lines(1, 1)[0])
     guard.process.tell(FINISH)
     guard.until_lines(1, 2)
@@ -66,7 +66,7 @@ def test_keeper_watches_the_lease_while_the_guard_is_frozen(guard, worker, gone)
 
 def test_guard_records_that_the_death_of_its_node_cut_the_stop_short(start_node, gone):
     node = start_node()
-    node.tell(run_order(1, "leader", "/bin/sh", "-c", WORKER, office=lease()))
+    node.tell(run_order(1, "leader", "/bin/sh", "-c", WORKER, script_lease=lease()))
     (worker,) = node.numbers(1)
     node.tell(FINISH)
     node.numbers(2)

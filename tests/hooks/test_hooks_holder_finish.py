@@ -20,7 +20,7 @@ def start(guard, **changed):
     """Return the pid of a holder whose command is ready for its stop signal."""
     env = {"PATH": os.environ["PATH"], "ZRAFT_HOOK_API": "1", "ZRAFT_GRACE_MS": str(GRACE_MS), HOLDER_CHANNEL: ""}
     env |= setting_variables(json.dumps({"stop_grace_ms": LONG_MS}))
-    guard.run(1, "leader", *SLOW_HOLDER, "/bin/sh", "-c", WRAPPED, env=env, office=lease(), **changed)
+    guard.run(1, "leader", *SLOW_HOLDER, "/bin/sh", "-c", WRAPPED, env=env, script_lease=lease(), **changed)
     guard.until("output", line="ready")
     return guard.until("started", seq=1)["pid"]
 

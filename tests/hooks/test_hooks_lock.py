@@ -41,7 +41,7 @@ def test_cleanup_by_previous_guard_cancels_recovery(start_node: Any, start_guard
     node = start_node()
     until_told = f"while ! test -e {tmp_path}/go; do sleep 0.02; done"
     after = run_order(2, "follower", "/bin/sh", "-c", until_told, follows=1)
-    node.tell(run_order(1, "leader", "/bin/sh", "-c", "echo up; sleep 60", office=lease(), afterwards=after))
+    node.tell(run_order(1, "leader", "/bin/sh", "-c", "echo up; sleep 60", script_lease=lease(), afterwards=after))
     node.until("output")
     node.kill()
     eventually("it cleans up", lambda: [each["seq"] for each in node.journal() if each["kind"] == "started"] == [2])
@@ -95,9 +95,9 @@ def test_script_does_not_inherit_lock(start_node: Any, start_guard: Any) -> None
 def test_order_expires_while_waiting_for_lock(start_guard: Any) -> None:
     """Nor is its lease over while the script of an older one may live: that of the other guard."""
     first, second = start_guard(), start_guard()
-    first.shell(1, "leader", "echo up; exec sleep 60", office=lease(3))
+    first.shell(1, "leader", "echo up; exec sleep 60", script_lease=lease(3))
     first.until_lines(1, 1)
-    second.run(1, "leader", "/bin/true", deadline_ms=1 << 62, office=lease(5))
+    second.run(1, "leader", "/bin/true", deadline_ms=1 << 62, script_lease=lease(5))
     second.until("waiting")
     second.process.renew(1, 1, [], 1)
     assert second.until("skipped", seq=1)["reason"] == "deadline"

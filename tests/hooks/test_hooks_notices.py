@@ -60,7 +60,7 @@ def peers_order(*endpoints: str, **changed: Any) -> dict[str, Any]:
 
 def test_guard_notifies_peers_of_ended_lease(guard: Any, peer: Peer) -> None:
     guard.process.peers("n1", BOOT_ID, CLUSTER_ID, {"n1": "tcp://127.0.0.1:1", "n2": peer.endpoint})
-    guard.shell(1, "leader", UP, office=lease(7))
+    guard.shell(1, "leader", UP, script_lease=lease(7))
     guard.process.renew(1, None, ["n3", "n2"], 1)
     guard.until_lines(1, 1)
     assert peer.hear(0.2) is None
@@ -77,7 +77,7 @@ def test_guard_notifies_peers_of_ended_lease(guard: Any, peer: Peer) -> None:
 
 def test_notice_is_repeated(guard: Any, peer: Peer) -> None:
     guard.process.peers("n1", BOOT_ID, CLUSTER_ID, {"n2": peer.endpoint})
-    guard.shell(1, "leader", "true", office=lease(7))
+    guard.shell(1, "leader", "true", script_lease=lease(7))
     guard.until("ended", seq=1)
     guard.end()
     heard = list(itertools.takewhile(bool, (peer.hear(2) for _ in range(20))))
@@ -89,7 +89,7 @@ def test_dead_node_is_announced_when_nothing_is_left(start_node: Any, peer: Peer
     node = start_node()
     node.tell(peers_order(peer.endpoint))
     script = "trap 'sleep 0.4; exit' TERM; echo $$; while :; do sleep 0.02; done"
-    node.tell(run_order(1, "leader", "/bin/sh", "-c", script, office=lease(7), grace_ms=5_000))
+    node.tell(run_order(1, "leader", "/bin/sh", "-c", script, script_lease=lease(7), grace_ms=5_000))
     node.tell({"kind": "renew", "seq": 1, "n": 1, "deadline_ms": None, "order": ["n2"]})
     node.tell({"kind": "what comes after that"})
     pid = int(node.until("output")["line"])
@@ -105,7 +105,7 @@ def test_dead_node_is_announced_when_nothing_is_left(start_node: Any, peer: Peer
 def test_released_lease_is_announced_again_as_died(start_node: Any, peer: Peer) -> None:
     node = start_node()
     node.tell(peers_order(peer.endpoint))
-    node.tell(run_order(1, "leader", "/bin/true", office=lease(7)))
+    node.tell(run_order(1, "leader", "/bin/true", script_lease=lease(7)))
     node.until("ended", seq=1)
     node.tell({"kind": "end"})
     node.until("released")
@@ -121,7 +121,7 @@ def test_released_lease_is_announced_again_as_died(start_node: Any, peer: Peer) 
 def test_living_node_is_not_announced_as_died(guard: Any, peer: Peer) -> None:
     """A node that closes its end of the pipe, and lives: nothing of the hook is left, and no more is said."""
     guard.process.peers("n1", BOOT_ID, CLUSTER_ID, {"n2": peer.endpoint})
-    guard.shell(1, "leader", UP, office=lease(7))
+    guard.shell(1, "leader", UP, script_lease=lease(7))
     guard.until_lines(1, 1)
     guard.process._orders.close()
     heard = list(itertools.takewhile(bool, (peer.hear(2) for _ in range(20))))
@@ -137,7 +137,7 @@ def test_exiting_guard_sends_its_notices_first(start_node: Any, peer: Peer) -> N
     endpoint = f"tcp://127.0.0.1:{free_port()}"
     node = start_node()
     node.tell(peers_order(endpoint))
-    node.tell(run_order(1, "leader", "/bin/sh", "-c", UP, office=lease(7)))
+    node.tell(run_order(1, "leader", "/bin/sh", "-c", UP, script_lease=lease(7)))
     node.until("output")
     node.kill()
     assert peer.hear(0.2) is None
@@ -150,7 +150,7 @@ def test_exiting_guard_sends_its_notices_first(start_node: Any, peer: Peer) -> N
 def test_unreachable_peer_delays_exit_only_briefly(start_node: Any) -> None:
     node = start_node()
     node.tell(peers_order("tcp://127.0.0.1:1"))
-    node.tell(run_order(1, "leader", "/bin/sh", "-c", UP, office=lease(7)))
+    node.tell(run_order(1, "leader", "/bin/sh", "-c", UP, script_lease=lease(7)))
     node.until("output")
     node.kill()
     await_gone(node.guard, 2 * PATIENCE_MS / 1_000 + 1)
@@ -166,7 +166,7 @@ def test_invalid_peers_are_reported_and_others_work(guard: Any, peer: Peer) -> N
         reason = guard.until("rejected")["reason"]
         assert reason.startswith(complaint)
         guard.reports.clear()
-    guard.shell(1, "leader", "true", office=lease(7))
+    guard.shell(1, "leader", "true", script_lease=lease(7))
     guard.until("ended", seq=1)
     guard.end()
     assert peer.hear() is not None

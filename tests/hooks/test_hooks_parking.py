@@ -24,7 +24,7 @@ def leading(*, has_launched=True, cleanup=CLEANUP):
     guard = Guard()
     afterwards = run_order(2, "follower", "/f") | cleanup
     claim = lease(TERM, lasting=True)
-    guard.order(1, "leader", office=claim, deadline_ms=1_000, afterwards=afterwards, needs_clean_stop=True)
+    guard.order(1, "leader", script_lease=claim, deadline_ms=1_000, afterwards=afterwards, needs_clean_stop=True)
     if has_launched:
         guard.queue.launched()
     return guard
@@ -79,7 +79,7 @@ def test_daemon_is_signalled_in_time_although_the_cleanup_hangs():
 def test_no_other_hook_runs_beside_a_parked_daemon():
     guard = leading()
     guard.order(3, "follower", **CLEANUP)
-    guard.order(4, "leader", office=lease(TERM + 1, lasting=True), deadline_ms=9_000)
+    guard.order(4, "leader", script_lease=lease(TERM + 1, lasting=True), deadline_ms=9_000)
     guard.finish()
     assert guard.started == [1, 3]
     daemon_ends(guard)
@@ -110,7 +110,7 @@ def test_only_a_process_that_may_not_be_killed_blocks(survivors, told, term):
 
 def start_daemon(guard, script):
     claim = lease(TERM, lasting=True)
-    guard.shell(1, "leader", script, office=claim, deadline_ms=in_ms(60_000), needs_clean_stop=True)
+    guard.shell(1, "leader", script, script_lease=claim, deadline_ms=in_ms(60_000), needs_clean_stop=True)
     return guard.until("exited", seq=1)["left"][0]
 
 
@@ -133,7 +133,7 @@ def test_exit_code_of_a_cleanup_stands_although_it_leaves_a_process(guard):
 
 def test_stop_hook_that_blocks_holds_a_lease_that_had_no_cleanup_to_wait_for():
     guard = Guard()
-    guard.order(1, "leader", office=lease(TERM), deadline_ms=1_000)
+    guard.order(1, "leader", script_lease=lease(TERM), deadline_ms=1_000)
     guard.order(3, "stop", **CLEANUP)
     guard.finish(KILLED)
     guard.finish(FAILURE)

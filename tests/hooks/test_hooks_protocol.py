@@ -31,7 +31,7 @@ RUN_ORDERS = st.fixed_dictionaries(
         "grace_ms": NUMBERS,
         "deadline_ms": st.none(),
         "user": st.none(),
-        "office": st.none(),
+        "script_lease": st.none(),
         "follows": st.none() | NUMBERS,
         "afterwards": st.none(),
     }
@@ -53,10 +53,10 @@ RUN = {
     "timeout_ms": None,
     "grace_ms": 1,
     "deadline_ms": 5,
-    "office": SCRIPT_LEASE,
+    "script_lease": SCRIPT_LEASE,
     "follows": None,
 }
-CLEANING = RUN | {"event": "follower", "deadline_ms": None, "office": None, "follows": 1, "afterwards": None}
+CLEANING = RUN | {"event": "follower", "deadline_ms": None, "script_lease": None, "follows": 1, "afterwards": None}
 LEADING = RUN | {"afterwards": CLEANING}
 
 
@@ -133,7 +133,12 @@ def test_wrong_fields_are_named() -> None:
         "grace_ms": [None, -1],
         "deadline_ms": [-1, "1"],
         "user": [7, "root", {}, USER | {"uid": "root"}, USER | {"groups": 7}, USER | {"shell": "/bin/sh"}],
-        "office": [3, {}, *({**SCRIPT_LEASE, name: ""} for name in SCRIPT_LEASE), SCRIPT_LEASE | {"died": SECRET[1:]}],
+        "script_lease": [
+            3,
+            {},
+            *({**SCRIPT_LEASE, name: ""} for name in SCRIPT_LEASE),
+            SCRIPT_LEASE | {"died": SECRET[1:]},
+        ],
         "follows": [-1, "1"],
         "afterwards": [1, {}, LEADING, CLEANING | {"env": 1}, CLEANING | {"env": {"ZRAFT_REASON": "x"}}],
     }
@@ -147,15 +152,15 @@ def test_wrong_fields_are_named() -> None:
 
 def test_only_leader_runs_have_lease_fields() -> None:
     assert wire.flaw(CLEANING, wire.ORDERS) is None
-    for name in ("deadline_ms", "office", "afterwards"):
+    for name in ("deadline_ms", "script_lease", "afterwards"):
         assert wire.flaw(CLEANING | {name: LEADING[name]}, wire.ORDERS) == f"run with a wrong {name}"
 
 
 def test_error_text_contains_no_secrets() -> None:
     for wrong in (
-        {"office": SCRIPT_LEASE | {"term": -1}},
-        {"office": SCRIPT_LEASE, "seq": None},
-        {"office": [SECRET]},
+        {"script_lease": SCRIPT_LEASE | {"term": -1}},
+        {"script_lease": SCRIPT_LEASE, "seq": None},
+        {"script_lease": [SECRET]},
         {SECRET: 1},
     ):
         line = wire.encode(LEADING | wrong)
@@ -167,7 +172,7 @@ def test_error_text_contains_no_secrets() -> None:
 
 
 def test_keeper_gets_neither_lease_nor_deadline() -> None:
-    assert not {"office", "deadline_ms", "afterwards"} & wire.KEEPER_ORDERS["run"].keys()
+    assert not {"script_lease", "deadline_ms", "afterwards"} & wire.KEEPER_ORDERS["run"].keys()
     assert {*wire.KEEPER_REPORTS} - {"killing", "escaped"} < {*wire.REPORTS}
 
 

@@ -53,7 +53,7 @@ class Worker:
 
     def start(self):
         (order,) = self.hooks.observe_now(established(1))
-        self.queue.take(order | {"office": self.claim}, self.hooks.now_ms)
+        self.queue.take(order | {"script_lease": self.claim}, self.hooks.now_ms)
         assert not self.releases()
         self.queue.start_next(self.hooks.now_ms)
         return order["seq"]

@@ -38,13 +38,13 @@ def test_script_ends_with_its_node_unless_it_cleans_up(guard: Guard, event: str,
 
 @pytest.mark.parametrize(("late_ms", "grace_ms"), [(30, 70), (130, 0)])
 def test_late_guard_shortens_the_grace_period(guard: Guard, late_ms: int, grace_ms: int) -> None:
-    guard.order(1, "leader", office=lease(), deadline_ms=1_000, grace_ms=100)
+    guard.order(1, "leader", script_lease=lease(), deadline_ms=1_000, grace_ms=100)
     guard.turn(1_000 + late_ms)
     assert guard.actions[-1] == End("deadline", grace_ms, late_ms)
 
 
 def test_lease_is_released_only_after_its_script(guard: Guard) -> None:
-    guard.order(1, "leader", office=lease(7))
+    guard.order(1, "leader", script_lease=lease(7))
     guard.order(2, "follower", follows=1)
     assert (guard.ends, guard.released) == (["replaced"], [])
     guard.finish(KILLED)

@@ -12,7 +12,7 @@ AFTERWARDS = run_order(90, "follower", "/x", follows=1)
 
 
 def leader(seq: int = 1, **changed: Any) -> dict[str, Any]:
-    return run_order(seq, "leader", "/x", **{"deadline_ms": 1_000, "office": lease(seq), **changed})
+    return run_order(seq, "leader", "/x", **{"deadline_ms": 1_000, "script_lease": lease(seq), **changed})
 
 
 def terms(leases: GuardLeases, *, leader_runs: bool = False) -> list[int]:
@@ -55,7 +55,7 @@ def test_secret_is_published_once() -> None:
 
 @pytest.mark.parametrize(("by_itself", "published"), [(True, [1]), (False, [])])
 def test_lasting_lease_ends_only_after_a_whole_stop_script(by_itself: bool, published: list[int]) -> None:
-    leases = opened(office=lease(1, lasting=True))
+    leases = opened(script_lease=lease(1, lasting=True))
     leases.ended("leader")
     leases.close()
     leases.started(run_order(2, "stop", "/x"))
@@ -65,7 +65,7 @@ def test_lasting_lease_ends_only_after_a_whole_stop_script(by_itself: bool, publ
 
 
 def test_lasting_lease_ends_after_cleanup() -> None:
-    leases = opened(office=lease(1, lasting=True))
+    leases = opened(script_lease=lease(1, lasting=True))
     leases.ended("leader")
     leases.close()
     assert terms(leases) == []
@@ -80,16 +80,16 @@ def test_lasting_lease_ends_after_cleanup() -> None:
 def test_lasting_lease_of_unstarted_script_needs_no_cleanup() -> None:
     for fails in (True, False):
         leases = GuardLeases()
-        leases.begin(leader(office=lease(1, lasting=True)))
+        leases.begin(leader(script_lease=lease(1, lasting=True)))
         if fails:
-            leases.started(leader(office=lease(1, lasting=True)))
+            leases.started(leader(script_lease=lease(1, lasting=True)))
             leases.failed(1)
         leases.close()
         assert terms(leases) == [1]
 
 
 def test_newer_secret_waits_for_end_of_older_lease() -> None:
-    leases = opened(office=lease(1, lasting=True))
+    leases = opened(script_lease=lease(1, lasting=True))
     leases.close()
     leases.begin(leader(2))
     assert terms(leases) == []
@@ -100,9 +100,9 @@ def test_newer_secret_waits_for_end_of_older_lease() -> None:
 
 
 def test_retried_lease_is_published_once_at_its_end() -> None:
-    leases = opened(office=lease(7))
+    leases = opened(script_lease=lease(7))
     leases.close()
-    leases.begin(leader(2, office=lease(7)))
+    leases.begin(leader(2, script_lease=lease(7)))
     assert terms(leases) == []
     leases.close()
     assert terms(leases) == [7]
@@ -110,7 +110,7 @@ def test_retried_lease_is_published_once_at_its_end() -> None:
 
 
 def test_run_without_lease_publishes_nothing() -> None:
-    leases = opened(office=None)
+    leases = opened(script_lease=None)
     leases.close()
     assert terms(leases) == []
 
@@ -231,7 +231,7 @@ def test_secret_needs_end_of_script_and_effects() -> None:
     """Every order of six things that may happen: compared with the rule, written down a second time."""
     happenings = ("close", "leader ended", "cleaner started", "cleaner ended", "orphan", "renew")
     for lasting, order in itertools.product((False, True), itertools.permutations(happenings)):
-        leases, so_far, published = opened(office=lease(1, lasting=lasting)), set(), False
+        leases, so_far, published = opened(script_lease=lease(1, lasting=lasting)), set(), False
         for happening in order:
             if happening == "cleaner started" and "leader ended" not in so_far:
                 break  # The guard starts nothing before that.
@@ -263,7 +263,7 @@ def happen(leases: GuardLeases, happening: str) -> None:
 
 def test_lease_closed_by_deadline_never_opens_again() -> None:
     leases = opened()
-    again, newer = leader(2, office=lease(1)), leader(3, office=lease(2))
+    again, newer = leader(2, script_lease=lease(1)), leader(3, script_lease=lease(2))
     assert not leases.is_closed(again)
     leases.close("quorum_lost")
     assert leases.is_closed(again)
@@ -279,7 +279,7 @@ RETRIED = run_order(2, "follower", "/x", retries=True, grace_ms=5_000)
 
 
 def uncleaned() -> GuardLeases:
-    leases = opened(office=lease(1, lasting=True))
+    leases = opened(script_lease=lease(1, lasting=True))
     leases.close()
     leases.started(RETRIED)
     return leases
@@ -312,13 +312,13 @@ def test_killed_cleanup_counts_once_a_pause_removes_the_deadline() -> None:
 
 
 @pytest.mark.parametrize(
-    ("office", "deadline_ms", "published"), [(lease(1), 1_000, []), (lease(1), None, [1]), (None, 1_000, [1])]
+    ("script_lease", "deadline_ms", "published"), [(lease(1), 1_000, []), (lease(1), None, [1]), (None, 1_000, [1])]
 )
 def test_escaped_process_withholds_the_secret_of_its_lease_if_that_expires(
-    office: Any, deadline_ms: int | None, published: list[int]
+    script_lease: Any, deadline_ms: int | None, published: list[int]
 ) -> None:
     leases = opened(deadline_ms=deadline_ms)
-    leases.escaped(leader(office=office))
+    leases.escaped(leader(script_lease=script_lease))
     leases.close()
     assert terms(leases) == published
 
@@ -326,7 +326,7 @@ def test_escaped_process_withholds_the_secret_of_its_lease_if_that_expires(
 def test_cleanup_stays_pending_if_a_retry_of_the_leader_script_cannot_start() -> None:
     leases = opened(afterwards=AFTERWARDS)
     leases.close()
-    leases.begin(leader(2, office=lease(1), afterwards=AFTERWARDS))
+    leases.begin(leader(2, script_lease=lease(1), afterwards=AFTERWARDS))
     leases.failed(2)
     leases.close("deadline")
     assert leases.cleanup_is_due

@@ -87,7 +87,7 @@ def test_default_script_with_a_new_command_is_the_users(tmp_path: Path) -> None:
     [("true", "ended"), ("exit 3", "ended"), ("sleep 600 &", "exited"), ("exec sleep 600", "started")],
 )
 def test_guard_withholds_its_proof_until_the_cleanup_has_ended(guard, tmp_path: Path, script, report) -> None:
-    guard.shell(1, "leader", script, office=lease(lasting=True))
+    guard.shell(1, "leader", script, script_lease=lease(lasting=True))
     guard.until(report, seq=1)
     guard.shell(2, "follower", f"until [ -e {tmp_path}/go ]; do sleep 0.02; done", follows=1)
     guard.until("started", seq=2)

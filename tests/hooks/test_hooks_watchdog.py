@@ -51,7 +51,9 @@ def test_guard_kills_only_the_frozen_node_and_runs_the_follower_script(tmp_path)
     node = NodeUnderTest(tmp_path)
     cleanup = run_order(2, "follower", "/bin/sh", "-c", f"echo $ZRAFT_REASON > {tmp_path}/cleaned", follows=1)
     node.tell(
-        run_order(1, "leader", "/bin/sleep", "600", deadline_ms=in_ms(600_000), office=lease(), afterwards=cleanup)
+        run_order(
+            1, "leader", "/bin/sleep", "600", deadline_ms=in_ms(600_000), script_lease=lease(), afterwards=cleanup
+        )
     )
     node.until("started")
     node.tell({"kind": "watch", "limit_ms": 300})

@@ -16,6 +16,6 @@ LEADER = Status("n1", "", "leader", 4, "n1", None, 9, 9, 9, 1, 900, True, 50.0, 
     ids=["job and holder", "no job", "no holder yet"],
 )
 def test_silent_node_is_a_fault_only_if_it_held_a_job(holder: str | None, has_job: bool, fault: Fault | None) -> None:
-    leader = replace(LEADER, has_job=has_job, office=LeaseView(holder, 3, 90, held=False, paused=True))
+    leader = replace(LEADER, has_job=has_job, script_lease=LeaseView(holder, 3, 90, held=False, paused=True))
     follower = replace(leader, node="n2", role="follower")
     assert job_state({"n1": leader, "n2": follower, "n3": None}).fault == fault

@@ -61,7 +61,7 @@ def configured(tmp_path):
 
 def with_holder(statuses, holder, leader="n2"):
     status = statuses[leader]
-    return statuses | {leader: replace(status, office=replace(status.office, power_off=holder))}
+    return statuses | {leader: replace(status, script_lease=replace(status.script_lease, power_off=holder))}
 
 
 def said(statuses):

@@ -50,7 +50,7 @@ def waiting():
 
 
 def with_lease(statuses, **fields):
-    return statuses | {"n2": replace(statuses["n2"], office=replace(statuses["n2"].office, **fields))}
+    return statuses | {"n2": replace(statuses["n2"], script_lease=replace(statuses["n2"].script_lease, **fields))}
 
 
 def with_condition(statuses, node, **fields):

@@ -98,7 +98,7 @@ def test_status_json_has_exactly_the_keys_that_are_explained() -> None:
         uptime_s=1.0,
         pid=4711,
         log=[EntryView(9, 1, "commands", "put a", committed=True)],
-        office=LeaseView("n1", 1, 0, held=True, power_off=PowerOffView("n2", "powered_off")),
+        script_lease=LeaseView("n1", 1, 0, held=True, power_off=PowerOffView("n2", "powered_off")),
         differences=[DIVERGENCE],
         machines={"jobs": MachineView(1, 1)},
         floating_ips=[FloatingIpView("10.0.0.100")],

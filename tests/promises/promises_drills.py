@@ -1,4 +1,4 @@
-"""Plays random drills on a real cluster, and asks ``zraft leaders`` afterwards why each leader lost its office.
+"""Plays random drills on a real cluster, and asks ``zraft leaders`` afterwards why each leader lost its leadership.
 
     scripts/faults/leader-faults                 50 drills
     scripts/faults/leader-faults --count 10      fewer

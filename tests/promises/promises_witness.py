@@ -182,7 +182,7 @@ class Witness:
         done = self._act(step.action, node)
         if step.action is Action.START_NODE:
             self._find_running()
-        if self._settle().office.stop is None:
+        if self._settle().script_lease.stop is None:
             self._is_stop_strict = False
         self._judge_power_offs(killed=node if step.action is Action.KILL_NODE else None)
         print(f"      up after {time.monotonic() - began:.1f} s: {_listed(self._copies())}", flush=True)
@@ -383,10 +383,10 @@ class Witness:
         if len(statuses) < len(self._running) or len(views) > 1 or any(map(_is_busy, statuses.values())):
             return None
         leader = statuses.get(views.pop()[0])
-        if leader is None or leader.office is None:
+        if leader is None or leader.script_lease is None:
             return None
         holders = [node for node, status in statuses.items() if status.has_job and status.condition.is_holder]
-        if leader.office.stop is not None or not leader.has_job or self._is_blocked(leader):
+        if leader.script_lease.stop is not None or not leader.has_job or self._is_blocked(leader):
             return None if holders else leader
         run = leader.script
         has_started = run is not None and run.term == leader.term and run.state == RunState.DONE
@@ -394,7 +394,7 @@ class Witness:
 
     def _is_blocked(self, leader: Status) -> bool:
         """Return whether the leader waits for a stop script that will keep failing, or is gone."""
-        holder = leader.office.power_off
+        holder = leader.script_lease.power_off
         if holder is None or holder.state != HolderState.STOP_FAILED:
             return False
         if holder.failure == HOOK_GONE:

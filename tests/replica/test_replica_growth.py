@@ -123,7 +123,7 @@ def test_memory_after_ten_times_the_rounds_is_the_same(monkeypatch, churn):
     monkeypatch.setattr(checksums, "KEPT_MAX", 64)
     monkeypatch.setattr(events, "RECENT_MAX", 64)
     monkeypatch.setattr(history, "BLOCK_CHANGES", 10)
-    cluster = VirtualCluster(snapshot_bytes=1 << 11, office=True)
+    cluster = VirtualCluster(snapshot_bytes=1 << 11, script_lease=True)
     for node in cluster.ids:
         cluster.options[node] = {"limits": {"history_bytes_max": 6_000}, "sessions": {"ttl_ms": 5_000}}
     cluster.start()

@@ -20,7 +20,7 @@ class TimedCluster(VirtualCluster):
     """Records when each client gets its answer."""
 
     def __init__(self, seed):
-        super().__init__(seed=seed, office=True, compare_every_ms=1_000, snapshot_bytes=2_000)
+        super().__init__(seed=seed, script_lease=True, compare_every_ms=1_000, snapshot_bytes=2_000)
         self.timed = []
 
     def take_answer(self, frames):

@@ -12,7 +12,7 @@ from zraft.wire.requests import Outcome, StatusRequest
 @pytest.fixture
 def cluster() -> VirtualCluster:
     """Start three nodes whose leaders acquire the lease."""
-    return VirtualCluster(office=True).start()
+    return VirtualCluster(script_lease=True).start()
 
 
 def won(cluster: VirtualCluster) -> VirtualNode:
@@ -70,7 +70,7 @@ def test_follower_script_runs_after_leader_script(cluster: VirtualCluster) -> No
 
 
 def test_new_leader_elsewhere_is_no_role_change(cluster: VirtualCluster) -> None:
-    cluster = VirtualCluster(5, office=True).start()
+    cluster = VirtualCluster(5, script_lease=True).start()
     leader = cluster.settled()
     leader.kill()
     cluster.led()
@@ -81,7 +81,7 @@ def test_new_leader_elsewhere_is_no_role_change(cluster: VirtualCluster) -> None
 
 @pytest.mark.parametrize("seed", range(5))
 def test_at_most_one_leader_script_per_term(seed: int) -> None:
-    cluster = VirtualCluster(3, seed, office=True).start()
+    cluster = VirtualCluster(3, seed, script_lease=True).start()
     for _ in range(10):
         cluster.run(cluster.random.uniform(0, 2_000))
         cluster.heal()
@@ -340,7 +340,7 @@ def test_failed_health_check_transfers_leadership(cluster: VirtualCluster) -> No
 
 
 def test_leader_that_cannot_be_relieved_reports_reason() -> None:
-    cluster = VirtualCluster(1, office=True).start()
+    cluster = VirtualCluster(1, script_lease=True).start()
     leader = cluster.settled()
     leader.set_check(failure="exit code 1")
     cluster.run(3_000)

@@ -22,7 +22,7 @@ def slow(nodes, sync_ms):
 @pytest.mark.parametrize(("sync_ms", "afterwards"), [(700, "fast"), (1_200, "idle"), (2_500, "fast"), (8_000, "fast")])
 def test_leader_stays_while_all_disks_are_slow(sync_ms, afterwards):
     """As in etcd#13587. At the start and at the end, the leader alone has a slow sync in progress."""
-    cluster = VirtualCluster(office=True).start()
+    cluster = VirtualCluster(script_lease=True).start()
     leader = cluster.settled()
     term = leader.term
     slow([leader], sync_ms)
@@ -43,7 +43,7 @@ def test_leader_stays_while_all_disks_are_slow(sync_ms, afterwards):
 
 
 def test_leader_with_a_hung_disk_stays_if_the_others_are_no_majority():
-    cluster = VirtualCluster(2, office=True).start()
+    cluster = VirtualCluster(2, script_lease=True).start()
     leader = cluster.settled()
     session = cluster.open_session(leader)
     leader.disk.stalled = True

@@ -239,7 +239,7 @@ class VirtualCluster:
         How much a log grows before a node takes a snapshot; by default, none ever does.
     spares
         How many nodes there are that are not members until they are added.
-    office
+    script_lease
         Whether there is a `leader` script, so that leaders acquire the script lease.
     compare_every_ms
         How often leaders compare the states of used machines; by default never.
@@ -253,11 +253,11 @@ class VirtualCluster:
         mount: Callable[[], Mapping[str, StateMachine]] = dict,
         snapshot_bytes: int = 1 << 30,
         spares: int = 0,
-        office: bool = False,
+        script_lease: bool = False,
         compare_every_ms: int = 0,
     ) -> None:
         self.compare_every_ms = compare_every_ms
-        self.programs = dict(PROGRAMS) if office else {"follower": PROGRAMS["follower"]}
+        self.programs = dict(PROGRAMS) if script_lease else {"follower": PROGRAMS["follower"]}
         self.discovery: Discovery | None = None
         """Set before the start, if members are to join and leave by themselves."""
         self.checks: dict[NodeId, CheckResult] = {}

@@ -19,14 +19,14 @@ def others(cluster: VirtualCluster, node: VirtualNode) -> list[VirtualNode]:
 
 
 def held(node: VirtualNode) -> ScriptLease:
-    office = node.machines.lease_state.held
-    assert office is not None
-    return office.lease
+    script_lease = node.machines.lease_state.held
+    assert script_lease is not None
+    return script_lease.lease
 
 
 def entrusted(node: VirtualNode) -> dict[str, Any]:
     """Return the lease that the guard got with the newest `leader` order."""
-    return next(order for order in reversed(node.guard.orders) if order.get("event") == "leader")["office"]
+    return next(order for order in reversed(node.guard.orders) if order.get("event") == "leader")["script_lease"]
 
 
 def secret(node: VirtualNode, name: str) -> bytes:
@@ -44,7 +44,7 @@ def successor(cluster: VirtualCluster, old: VirtualNode) -> VirtualNode:
     return cluster.led(other_than=old.id)
 
 
-def office_after(cluster: VirtualCluster, node: VirtualNode) -> float:
+def script_lease_after(cluster: VirtualCluster, node: VirtualNode) -> float:
     """Wait until the guard of a leader is ordered to run its script; return how long that took."""
     began = cluster.now
     cluster.until(lambda: "leader" in node.guard.told, "it acquires the lease")

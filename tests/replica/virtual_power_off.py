@@ -20,7 +20,7 @@ class Hosts(VirtualCluster):
     """n1 runs the service."""
 
     def __init__(self, count=3, *, blocks=True, without_hook=(), pair=PAIR):
-        super().__init__(count, office=True)
+        super().__init__(count, script_lease=True)
         self.pair = pair
         standbys = self.ids[1:]
         self.checks = dict.fromkeys(standbys, CheckResult(failure="exit code 1", is_required=True))
@@ -86,4 +86,4 @@ class Hosts(VirtualCluster):
             node.hear(source, Notice(term, NO_SECRET))
 
     def view(self):
-        return self.status(self.led()).office.power_off
+        return self.status(self.led()).script_lease.power_off

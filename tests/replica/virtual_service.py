@@ -13,7 +13,7 @@ REQUIRED = FAILS | {"is_required": True}
 
 class Service(VirtualCluster):
     def __init__(self, *priorities, seed=0, checks=None, failing=(), on_failure=OnFailure.RETRY, **raft):
-        super().__init__(len(priorities), seed, office=True, snapshot_bytes=1 << 10)
+        super().__init__(len(priorities), seed, script_lease=True, snapshot_bytes=1 << 10)
         self.programs |= {each: Program((each,), on_failure=on_failure) for each in ("follower", "leader_changed")}
         self.options = {id: {"raft": {"priority": each, **raft}} for id, each in zip(self.ids, priorities, strict=True)}
         self.checks = {id: CheckResult(**result) for id, result in (checks or {}).items()}

@@ -25,7 +25,9 @@ LIMIT, ROOM = log_limit.PERIODS * PERIOD, 12_000
 
 class Story:
     def __init__(self):
-        self.cluster = VirtualCluster(mount=lambda: {"tags": Tags(), KEYS: Keys()}, snapshot_bytes=PERIOD, office=True)
+        self.cluster = VirtualCluster(
+            mount=lambda: {"tags": Tags(), KEYS: Keys()}, snapshot_bytes=PERIOD, script_lease=True
+        )
         options = {"sessions": {"ttl_ms": 600_000}, "limits": {"history_bytes_max": 1}}
         self.cluster.options = dict.fromkeys(self.cluster.ids, options)
         self.cluster.start()

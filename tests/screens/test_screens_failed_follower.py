@@ -28,7 +28,7 @@ def node(name, **fields):
     status = Status(name, f"ipc://{name}", role, 4, "n1", None, 9, 9, 9, 1, 900, True, 50.0, 1, has_job=True)
     lease = LeaseView("n1", 4, 6_000, held=True)
     return replace(
-        status, **{"voters": ["n1", "n2", "n3"], "office": lease, "condition": Condition(has_job=True)} | fields
+        status, **{"voters": ["n1", "n2", "n3"], "script_lease": lease, "condition": Condition(has_job=True)} | fields
     )
 
 
@@ -75,7 +75,7 @@ def test_other_failure_of_a_second_node_is_shown_too():
 
 def test_blocked_takeover_quotes_the_line_once():
     holder = PowerOffView("n2", HolderState.STOP_FAILED, failure="exit code 1")
-    statuses = cluster(node("n1", office=LeaseView("n2", 3, 6_000, held=False, power_off=holder)), failed("n2"))
+    statuses = cluster(node("n1", script_lease=LeaseView("n2", 3, 6_000, held=False, power_off=holder)), failed("n2"))
     assert job_state(statuses).cause is Cause.TAKEOVER_BLOCKED
     assert f"    Last output: {LINE}" in judge(statuses).lines()
     assert [status_screen(statuses).count(text) for text in (LINE, "exit code 1", PATH)] == [1, 1, 1]

@@ -71,7 +71,7 @@ def test_no_pause_begins_while_its_holder_is_being_replaced():
 )
 def test_only_a_silent_holder_without_a_deadline_needs_a_yes(steps, warns):
     trial, holder = after(steps)
-    statuses = {id: each for id, each in trial.statuses().items() if each.office and id != holder}
+    statuses = {id: each for id, each in trial.statuses().items() if each.script_lease and id != holder}
     assert bool(overlap_warning(unbounded_lease(statuses, [holder]), answers=False)) is warns
     assert unbounded_lease(statuses, statuses.keys()) is None
 

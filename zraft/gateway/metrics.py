@@ -8,7 +8,7 @@ A node that does not answer has ``zraft_up`` 0.
 
 Terms that the metrics use:
 
-* The *script lease* is the right to run the job. The status has it under the name ``office``.
+* The *script lease* is the right to run the job.
 * A node *stays out* if it takes no part in its cluster, because the cluster was recovered and went on without it.
 * A *difference* is a state machine whose copies have diverged between nodes.
 * A *turn* is one round of a node's event loop.
@@ -241,7 +241,7 @@ def _from_status(status: Status) -> Iterator[Metric]:
     info = GaugeMetricFamily("zraft_info", "Name and versions of this node.", labels=["node", "version", "python"])
     info.add_metric([status.node, status.version, status.python], 1)
     yield info
-    lease = status.office  # The script lease; None if no node has ever requested it.
+    lease = status.script_lease  # None if no node has ever requested it.
     if lease is None:
         return
     yield GaugeMetricFamily("zraft_scripts_paused", "Whether changes of role start and end no hooks.", lease.paused)

@@ -392,9 +392,9 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         "user": program.user,
         "timeout_ms": program.timeout_ms,
         "grace_ms": settings.grace_ms,
-        # For the leader hook, the caller adds the script lease ("office"), its deadline, and the cleanup afterwards.
+        # For the leader hook, the caller adds the script lease, its deadline, and the cleanup afterwards.
         "deadline_ms": None,
-        "office": None,
+        "script_lease": None,
         "follows": follows,
         "afterwards": None,
         "retries": settings.retries(event),

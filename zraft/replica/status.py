@@ -98,7 +98,7 @@ class StatusReporter(msgspec.Struct):
             log=log_text.recent_entries(raft.log, log, until, self.options.describers_for(with_values=with_values)),
             members=self.options.addresses.shown(raft.memberships.current),
             former=self.options.addresses.former(raft.memberships.current),
-            office=self.scripts.view(clock.now_ms()),  # The script lease.
+            script_lease=self.scripts.view(clock.now_ms()),
             role_s=round((clock.now_ms() - self.role_since) / 1_000, 1),
             script=script,
             has_job=scheduler.settings.has_job,

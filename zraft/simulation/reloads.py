@@ -111,7 +111,7 @@ class ReloadGuard(SimulatedGuard):
 
     def tell(self, order: Mapping[str, object]) -> None:
         """Send an order to the guard."""
-        if isinstance(claim := order.get("office"), dict):
+        if isinstance(claim := order.get("script_lease"), dict):
             self._context.checker.checked["I38"] += 1
             length_ms = _lease_length_ms(self._context, claim["term"])
             if length_ms != self.handover_ms:

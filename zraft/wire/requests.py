@@ -576,7 +576,7 @@ class Status(msgspec.Struct, frozen=True):
     """Addresses of all members, as far as this node knows. A configuration may lack nodes that joined later."""
     former: dict[NodeId, tuple[Endpoints, ...]] = {}
     """The addresses that members have left."""
-    office: LeaseView | None = None
+    script_lease: LeaseView | None = msgspec.field(default=None, name="office")
     """The script lease; None if no node has ever requested it."""
     version: str = ""
     """Its version of zraft."""

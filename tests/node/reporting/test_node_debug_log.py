@@ -172,16 +172,16 @@ def test_guard_orders_are_logged_without_environment(
         "env": {"SECRET": "s"},
         "timeout_ms": None,
     }
-    office = {"term": 9, "released": "a1" * 32, "died": "b2" * 32, "lasting": False}
+    script_lease = {"term": 9, "released": "a1" * 32, "died": "b2" * 32, "lasting": False}
     end: dict[str, object] = {"kind": "end"}
-    environment.guard.tell(run | {"office": office})
+    environment.guard.tell(run | {"script_lease": script_lease})
     environment.guard.renew(3, 5, ["n2"], 1.0)
     environment.guard.tell(end)
     assert lines == [
         "order to the guard: run event=leader seq=3 timeout_ms=None program=/x",
         "order to the guard: end",
     ]
-    assert fake.through == [run | {"office": office}, (3, 5, ["n2"], 1.0), end], "all of it gets there"
+    assert fake.through == [run | {"script_lease": script_lease}, (3, 5, ["n2"], 1.0), end], "all of it gets there"
 
 
 def test_sessions_are_logged(lines: list[str]) -> None:

@@ -185,7 +185,7 @@ def test_node_with_another_store_sends_watches_away(cluster: VirtualCluster, fol
 
 
 def test_outvoted_leader_gives_up_leadership() -> None:
-    cluster = started(office=True)
+    cluster = started(script_lease=True)
     old = cluster.settled()
     outvoted(cluster, old)
     new = cluster.until(lambda: cluster.led(other_than=old.id), "another leader", 1_000)
@@ -199,7 +199,7 @@ def test_outvoted_leader_gives_up_leadership() -> None:
 
 def test_outvoted_node_leads_if_no_other_can() -> None:
     """It alone has the newest entry. A difference in a user's machine must stop neither the store nor the script."""
-    cluster = started(office=True)
+    cluster = started(script_lease=True)
     leader = cluster.settled()
     odd, behind = (node for node in cluster.running if node is not leader)
     outvoted(cluster, odd)

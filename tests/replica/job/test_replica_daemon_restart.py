@@ -9,7 +9,7 @@ from zraft.hooks.running.guard_reports import Ended
 
 
 def leader_whose_hook_has_ended(mode, daemon_exit):
-    cluster = VirtualCluster(1, office=True)
+    cluster = VirtualCluster(1, script_lease=True)
     cluster.programs = {"leader": Program(("/start",), 30_000 if mode is Mode.ONESHOT else None, mode)}
     node = cluster.start().led()
     cluster.until(lambda: node.guard.running == "leader")

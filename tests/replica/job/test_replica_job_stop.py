@@ -20,7 +20,7 @@ def start(service):
 
 
 def view(service):
-    return service.status(service.led()).office.stop
+    return service.status(service.led()).script_lease.stop
 
 
 def proved(service):
@@ -173,7 +173,7 @@ def test_start_waits_only_for_a_required_check_to_pass_again(is_required):
     start(service)
     service.run(2_000)
     assert service.holders() == ([] if is_required else ["n1"])
-    assert ("health check" in service.status(service["n1"]).office.waits_for) is is_required
+    assert ("health check" in service.status(service["n1"]).script_lease.waits_for) is is_required
     service["n1"].set_check(is_required=is_required, passed_after_start=1)
     assert service.served_by("n1") < 200
 

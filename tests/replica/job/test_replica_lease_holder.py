@@ -13,9 +13,9 @@ from tests.replica.virtual_leases import (
     YIELD_AFTER_MS,
     entrusted,
     held,
-    office_after,
     others,
     runs,
+    script_lease_after,
     secret,
     successor,
 )
@@ -38,7 +38,7 @@ STANDS_STILL_MS = 800
 @pytest.fixture
 def cluster() -> VirtualCluster:
     """Start three nodes whose leaders acquire the lease."""
-    return VirtualCluster(office=True).start()
+    return VirtualCluster(script_lease=True).start()
 
 
 # -- taking it ---------------------------------------------------------------------------------------------------------
@@ -47,11 +47,11 @@ def cluster() -> VirtualCluster:
 def test_lease_entry_has_hashes_of_secrets(
     holder: VirtualNode,
 ) -> None:
-    office = held(holder)
-    assert (office.term, office.node, office.handover_ms) == (holder.term, holder.id, HANDOVER_MS)
+    script_lease = held(holder)
+    assert (script_lease.term, script_lease.node, script_lease.handover_ms) == (holder.term, holder.id, HANDOVER_MS)
     assert entrusted(holder)["term"] == holder.term
-    assert hash_secret(secret(holder, "released")) == office.released_hash
-    assert hash_secret(secret(holder, "died")) == office.died_hash
+    assert hash_secret(secret(holder, "released")) == script_lease.released_hash
+    assert hash_secret(secret(holder, "died")) == script_lease.died_hash
 
 
 def test_only_a_won_election_is_recorded_and_only_once(cluster: VirtualCluster, holder: VirtualNode) -> None:
@@ -78,7 +78,7 @@ def test_uncommitted_lease_runs_nothing(cluster: VirtualCluster) -> None:
 
 def test_new_leader_waits_for_handover_after_election(cluster: VirtualCluster, holder: VirtualNode) -> None:
     other = successor(cluster, holder)
-    waited = office_after(cluster, other)
+    waited = script_lease_after(cluster, other)
     assert STRETCHED_MS - AT_ONCE_MS <= waited <= STRETCHED_MS + AT_ONCE_MS
     assert held(other).term == other.term
 
@@ -112,7 +112,7 @@ def test_handover_wait_starts_after_suspension_in_turn(
 
 
 def test_reelected_node_acquires_lease_with_new_secrets() -> None:
-    alone = VirtualCluster(1, office=True).start()
+    alone = VirtualCluster(1, script_lease=True).start()
     (node,) = alone.running
     alone.until(lambda: node.guard.told == ["follower", "leader"], "it acquires the lease")
     before, term = entrusted(node), node.term
@@ -137,7 +137,7 @@ def test_deadline_counts_from_sending_of_answered_round(cluster: VirtualCluster,
 
 
 def test_leader_steps_down_after_deadline() -> None:
-    cluster = VirtualCluster(office=True)
+    cluster = VirtualCluster(script_lease=True)
     cluster.options = {id: {"hooks": {"yield_after_ms": 300}} for id in cluster.ids}
     cluster.start()
     cluster.until(
@@ -185,7 +185,7 @@ def test_leader_with_slow_cleanup_transfers_leadership(cluster: VirtualCluster, 
 
 def test_leadership_stays_while_all_nodes_clean_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ListGuard, "cleaning", True)
-    cluster = VirtualCluster(office=True).start()
+    cluster = VirtualCluster(script_lease=True).start()
     cluster.run(3_000)
     leader = cluster.led()
     term = leader.term
@@ -206,7 +206,7 @@ def failed(node: VirtualNode, code: int) -> None:
 def test_failed_script_transfers_leadership_and_delays_node(cluster: VirtualCluster, holder: VirtualNode) -> None:
     failed(holder, 1)
     other = cluster.led(other_than=holder.id)
-    assert office_after(cluster, other) <= AT_ONCE_MS
+    assert script_lease_after(cluster, other) <= AT_ONCE_MS
     last = holder.guard.orders[-1]
     assert (last["event"], last["env"]["ZRAFT_REASON"]) == ("follower", "hook_failed")
     assert holder.replica.raft.priority == 0
@@ -231,24 +231,24 @@ def test_deposed_node_with_pending_retry_is_reluctant(cluster: VirtualCluster, h
 
 
 def test_unrelieved_leader_leads_without_script_and_says_so() -> None:
-    alone = VirtualCluster(1, office=True).start()
+    alone = VirtualCluster(1, script_lease=True).start()
     (node,) = alone.running
     alone.until(lambda: "leader" in node.guard.told, "it acquires the lease")
     failed(node, 127)
     alone.run(500)
     assert node.role == Role.LEADER
-    view = alone.status(node).office
+    view = alone.status(node).script_lease
     assert view is not None
     assert "the next attempt" in view.waits_for
 
 
 def test_status_names_lease_holder_and_reason_for_wait(cluster: VirtualCluster, holder: VirtualNode) -> None:
     for node in cluster.running:
-        view = cluster.status(node).office
+        view = cluster.status(node).script_lease
         assert view is not None
         assert (view.node, view.term, view.held, view.waits_for) == (holder.id, holder.term, True, "")
     other = successor(cluster, holder)
-    view = cluster.status(other).office
+    view = cluster.status(other).script_lease
     assert view is not None
     assert (view.node, view.held) == (holder.id, False)
     assert view.waits_for.startswith(f"the job to stop on {holder.id}, 2.5 s at most")
@@ -256,12 +256,12 @@ def test_status_names_lease_holder_and_reason_for_wait(cluster: VirtualCluster, 
 
 
 def test_status_names_no_wait_for_the_bundled_script() -> None:
-    cluster = VirtualCluster(office=True)
+    cluster = VirtualCluster(script_lease=True)
     cluster.programs["leader"] = Program(("/leader.sh",), is_bundled=True)
     holder = cluster.start().led()
-    office_after(cluster, holder)
+    script_lease_after(cluster, holder)
     other = successor(cluster, holder)
-    view = cluster.status(other).office
+    view = cluster.status(other).script_lease
     assert view is not None and (view.node, view.waits_for) == (holder.id, "")
     assert not any(published_waits(holder) + published_waits(other))
 
@@ -271,7 +271,7 @@ def test_leader_publishes_each_change_of_its_wait(cluster: VirtualCluster, holde
     assert published_waits(holder)[-1] == ""
     other = successor(cluster, holder)
     assert published_waits(other)[-1].startswith(f"the job to stop on {holder.id}")
-    office_after(cluster, other)
+    script_lease_after(cluster, other)
     waits = published_waits(other)
     assert waits[-1] == ""
     cluster.run(2 * HANDOVER_MS)
@@ -291,7 +291,7 @@ def test_pause_starts_and_ends_no_script(cluster: VirtualCluster, holder: Virtua
     other = successor(cluster, holder)
     cluster.run(2 * HANDOVER_MS)
     assert {node.id: node.guard.told for node in cluster.running} == told
-    view = cluster.status(other).office
+    view = cluster.status(other).script_lease
     assert view is not None and view.waits_for == "hooks are paused: zraft hooks resume"
     assert cluster.call(other, HooksPause(0, False)).outcome == Outcome.DONE
     cluster.run(2 * HANDOVER_MS)
@@ -317,7 +317,7 @@ def test_restarted_holder_proves_the_end_of_its_lease(cluster: VirtualCluster, h
     holder.kill()
     other = cluster.led()
     holder.start(runs=past)
-    assert office_after(cluster, other) < HANDOVER_MS / 2
+    assert script_lease_after(cluster, other) < HANDOVER_MS / 2
 
 
 def test_wait_for_a_paused_holder_counts_from_its_removal(cluster: VirtualCluster, holder: VirtualNode) -> None:
@@ -326,7 +326,7 @@ def test_wait_for_a_paused_holder_counts_from_its_removal(cluster: VirtualCluste
     cluster.call(other, HooksPause(0, False))
     cluster.run(2 * STRETCHED_MS)
     other.replica.raft.change_membership(Change(remove=(holder.id,)), cluster.now)
-    assert STRETCHED_MS <= office_after(cluster, other) <= STRETCHED_MS + HEARTBEAT_MS + AT_ONCE_MS
+    assert STRETCHED_MS <= script_lease_after(cluster, other) <= STRETCHED_MS + HEARTBEAT_MS + AT_ONCE_MS
 
 
 def test_lease_is_requested_again_after_a_failed_transfer(cluster: VirtualCluster, holder: VirtualNode) -> None:
@@ -335,7 +335,7 @@ def test_lease_is_requested_again_after_a_failed_transfer(cluster: VirtualCluste
     other = cluster.led()
     cluster.run(STRETCHED_MS - HEARTBEAT_MS)
     assert other.replica.raft.role.transfer.begin(holder.id, UNSTATED)
-    assert office_after(cluster, other) == pytest.approx(ELECTION_MS[1], abs=HEARTBEAT_MS + AT_ONCE_MS)
+    assert script_lease_after(cluster, other) == pytest.approx(ELECTION_MS[1], abs=HEARTBEAT_MS + AT_ONCE_MS)
 
 
 def test_resumed_lease_gets_its_deadline_after_a_failed_transfer(cluster: VirtualCluster, holder: VirtualNode) -> None:

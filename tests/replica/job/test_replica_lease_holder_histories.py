@@ -13,7 +13,7 @@ from zraft.wire.script_lease import Notice
 
 def started() -> tuple[VirtualCluster, VirtualNode]:
     """Return a cluster whose follower hook does not block, so that only notices and time end a lease."""
-    cluster = VirtualCluster(office=True)
+    cluster = VirtualCluster(script_lease=True)
     cluster.programs["follower"] = Program(("/follower",), 10, on_failure=OnFailure.RETRY)
     cluster.start()
     return cluster, cluster.settled()
@@ -25,8 +25,8 @@ def holds_lease(cluster: VirtualCluster) -> VirtualNode | None:
 
 
 def secrets_of(leader: VirtualNode) -> dict[str, str]:
-    office: dict[str, str] = leader.guard.orders[-1]["office"]
-    return office
+    script_lease: dict[str, str] = leader.guard.orders[-1]["script_lease"]
+    return script_lease
 
 
 def tell(node: VirtualNode, source: str, notice: Notice) -> None:
@@ -46,7 +46,7 @@ def test_next_leader_waits_for_handover_without_notice() -> None:
     leader.kill()
     other = cluster.led(other_than=leader.id)
     won = cluster.now
-    view = other.replica.status().office
+    view = other.replica.status().script_lease
     assert view is not None and (view.node, view.held) == (leader.id, False)
     assert f"the job to stop on {leader.id}, " in view.waits_for
     cluster.until(lambda: other.replica.lease_holder.holds_lease, "it acquires the lease")
@@ -128,20 +128,24 @@ def test_paused_lease_blocks_successors_without_limit() -> None:
     paused(cluster, other, False)
     cluster.run(10_000)
     assert not other.replica.lease_holder.holds_lease
-    assert "proof that the job on" in other.replica.status().office.waits_for
+    assert "proof that the job on" in other.replica.status().script_lease.waits_for
     leader.start()
     cluster.run(10_000)
     assert holds_lease(cluster) is None, "the only proof is lost"
-    assert f"Run zraft leader --transfer {leader.id}, " in other.replica.status().office.waits_for
+    assert f"Run zraft leader --transfer {leader.id}, " in other.replica.status().script_lease.waits_for
     assert cluster.call(other, TransferRequest(0, leader.id)).outcome == Outcome.DONE
     cluster.until(lambda: holds_lease(cluster) is leader, "it acquires the lease")
 
 
 def test_leader_with_released_lease_steps_down() -> None:
     for report in (
-        lambda office, seq: {"kind": "released", "term": office["term"], "secret": office["released"]},
-        lambda office, seq: {"kind": "skipped", "seq": seq, "reason": "deadline"},
-        lambda office, seq: {"kind": "started", "seq": seq + 1, "pid": 7},
+        lambda script_lease, seq: {
+            "kind": "released",
+            "term": script_lease["term"],
+            "secret": script_lease["released"],
+        },
+        lambda script_lease, seq: {"kind": "skipped", "seq": seq, "reason": "deadline"},
+        lambda script_lease, seq: {"kind": "started", "seq": seq + 1, "pid": 7},
     ):
         cluster, leader = started()
         term, seq = leader.term, leader.guard.orders[-1]["seq"]
@@ -171,7 +175,7 @@ def test_resumed_lease_has_deadline_again() -> None:
 
 
 def test_single_node_does_not_wait_for_own_lease() -> None:
-    cluster = VirtualCluster(1, office=True).start()
+    cluster = VirtualCluster(1, script_lease=True).start()
     leader = cluster.settled()
     paused(cluster, leader, True)
     leader.kill()
@@ -205,7 +209,7 @@ def test_script_of_ended_lease_is_ended_during_pause() -> None:
 
 def test_lease_acquired_during_pause_has_deadline() -> None:
     """Its secrets are the node's alone, and go with it."""
-    cluster = VirtualCluster(office=True).start()
+    cluster = VirtualCluster(script_lease=True).start()
     leader = cluster.until(
         lambda: next((node for node in cluster.running if node.role == Role.LEADER), None), "a leader"
     )
@@ -221,7 +225,7 @@ def test_lease_acquired_during_pause_has_deadline() -> None:
 
 
 def test_pause_waits_for_pending_lease() -> None:
-    cluster = VirtualCluster(office=True).start()
+    cluster = VirtualCluster(script_lease=True).start()
     leader = cluster.until(
         lambda: next((node for node in cluster.running if node.replica.raft.is_established), None), "a leader"
     )

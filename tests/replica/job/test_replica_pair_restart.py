@@ -68,7 +68,12 @@ class Pair(Service):
         return status
 
     def leases(self):
-        return [order["office"]["term"] for node in self.running for order in node.guard.orders if order.get("office")]
+        return [
+            order["script_lease"]["term"]
+            for node in self.running
+            for order in node.guard.orders
+            if order.get("script_lease")
+        ]
 
 
 @pytest.mark.parametrize("leader", [ONESHOT, WITHOUT_MODE])
@@ -87,7 +92,7 @@ def test_restart_needs_no_word_from_a_standby_and_records_no_stop():
     pair = Pair()
     next(node for node in pair.running if node is not pair.first).kill()
     assert pair.finish(pair.begin()).node == pair.first.id
-    assert not any(pair.status(node).office.stop for node in pair.running)
+    assert not any(pair.status(node).script_lease.stop for node in pair.running)
 
 
 def test_old_run_does_not_count_while_the_node_still_reports_it():

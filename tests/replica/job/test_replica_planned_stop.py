@@ -255,7 +255,7 @@ def test_standby_starts_no_job_while_the_cluster_shuts_down(stop_grace_ms):
     cluster.first.kill()
     cluster.run(10_000)
     assert cluster.starts == (1, 0)
-    assert "shutting down" in cluster.status(cluster.led()).office.waits_for
+    assert "shutting down" in cluster.status(cluster.led()).script_lease.waits_for
     for node in cluster.running:
         node.replica.placement.forget_cluster_stop()
     cluster.run(1_000)

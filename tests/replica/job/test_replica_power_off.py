@@ -447,7 +447,7 @@ def test_rebooted_holder_without_the_hook_ends_no_wait(hosts):
 
 def test_proof_that_was_kept_from_a_pause_waits_for_a_cleanup_that_succeeds(hosts):
     ((_, order),) = hosts.orders("leader")
-    proof = Notice(hosts["n1"].term, bytes.fromhex(order["office"]["released"]))
+    proof = Notice(hosts["n1"].term, bytes.fromhex(order["script_lease"]["released"]))
     assert hosts.call(hosts.led(), HooksPause(0, True)).outcome == Outcome.DONE
     leader = hosts.lose("n1")
     assert hosts.call(leader, HooksPause(0, False)).outcome == Outcome.DONE

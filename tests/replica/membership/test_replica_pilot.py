@@ -478,7 +478,7 @@ def test_partial_answers_cost_only_the_member_that_is_gone():
 
 
 def test_holder_that_is_not_known_to_be_powered_off_is_not_removed():
-    cluster = running(office=True)
+    cluster = running(script_lease=True)
     cluster.programs = PAIR | HOOK
     for node in cluster.running:
         cluster.options[node.id] = {"hooks": {"must_power_off": True}}
@@ -494,7 +494,7 @@ def test_holder_that_is_not_known_to_be_powered_off_is_not_removed():
 
 
 def test_holder_whose_stop_has_failed_is_removed_only_on_the_word_of_the_operator():
-    cluster = running(office=True)
+    cluster = running(script_lease=True)
     cluster.programs = PAIR | {"follower": Program(("/stop",), 5_000)}
     for node in cluster.running:
         node.kill()
@@ -514,7 +514,7 @@ def test_holder_whose_stop_has_failed_is_removed_only_on_the_word_of_the_operato
 
 
 def test_member_whose_script_has_no_deadline_is_neither_removed_nor_replaced():
-    cluster = running(office=True)
+    cluster = running(script_lease=True)
     holder = cluster.led()
     cluster.call(holder, HooksPause(0, True))
     cluster.stop(holder.id)

@@ -1,6 +1,6 @@
 """Warns if the removal of a member could let two instances of the job run. No I/O.
 
-The job runs on the *holder* of the script lease, which a status has in its field `office`. Normally the lease has a
+The job runs on the *holder* of the script lease. Normally the lease has a
 deadline at which the holder ends the job. While hooks are paused it has none, and is called *unbounded*. After the
 holder's removal, the cluster assumes that its job has ended, and starts the job elsewhere. So the operator must confirm
 that the host is off. The whole argument is in steps 7 and 10 of `zraft.hooks.deciding.guarantee`.
@@ -26,7 +26,7 @@ def unbounded_lease(statuses: Statuses, removed: Collection[NodeId]) -> LeaseVie
     known = main_side(statuses.values())  # After a split brain, only the statuses of the main side count.
     # Trust the node that has applied most of the log; among equals, the leader.
     newest = max(known, key=lambda each: (each.last_applied, each.leader == each.node), default=None)
-    if newest is None or (lease := newest.office) is None or lease.node not in removed:
+    if newest is None or (lease := newest.script_lease) is None or lease.node not in removed:
         return None
     holder = statuses.get(lease.node or "")
     # A holder without a leader hook runs no job, unless the record of the newest run still names it.
@@ -58,7 +58,7 @@ def awaited_holder_warning(statuses: Statuses, removed: Collection[NodeId]) -> s
     """Return what the operator must confirm if the job waits for one of these members; empty if it does not."""
     leader = leading({name: each for name, each in statuses.items() if each is not None})
     # The earlier holder on which the job must be down before it starts again, if there is one.
-    holder = leader.office.power_off if leader is not None and leader.office is not None else None
+    holder = leader.script_lease.power_off if leader is not None and leader.script_lease is not None else None
     if holder is None or not holder.is_awaited or holder.node not in removed:
         return ""
     return (

@@ -3,7 +3,7 @@
 A planned stop gives the job its *stop grace* to finish its work. Removing the job's node or resuming hooks may instead
 end the job within the shorter ``--grace``.
 
-In a status, `script` is the node's last run of the job, and `office` is the script lease.
+In a status, `script` is the node's last run of the job.
 """
 
 from zraft.wire.requests import Status
@@ -28,10 +28,10 @@ def removal_note(status: Status | None) -> str:
 
 def resume_note(status: Status | None) -> str:
     """Return a note if the end of a pause denies this member's job the stop grace; else an empty string."""
-    if status is None or status.script is None or status.office is None:
+    if status is None or status.script is None or status.script_lease is None:
         return ""
     run = status.script
-    has_outlived_term = status.office.paused and run.state == RunState.RUNS and run.term != status.term
+    has_outlived_term = status.script_lease.paused and run.state == RunState.RUNS and run.term != status.term
     if not (run.stop_grace_ms and has_outlived_term):
         return ""
     return (

@@ -192,7 +192,7 @@ def _obstacle(name: NodeId, status: Status | None) -> str:
     if status is None or status.condition is None:
         return f"{name} does not answer; see zraft status"
     own = status.condition
-    if status.office is not None and status.office.paused:
+    if status.script_lease is not None and status.script_lease.paused:
         return f"{name} keeps the old job while hooks are paused. Run: zraft hooks resume"
     if own.is_holder or not (own.to_repair and own.follower_failure):
         return ""

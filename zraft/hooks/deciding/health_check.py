@@ -413,7 +413,7 @@ class CheckState:
             "timeout_ms": settings.timeout_ms,
             "grace_ms": 0,
             "deadline_ms": None,
-            "office": None,
+            "script_lease": None,
             "follows": None,
             "afterwards": None,
         }

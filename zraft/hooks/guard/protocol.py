@@ -7,12 +7,13 @@ those of the tables; any other message is rejected as a whole.
 Orders, from the node to the guard. Times are in milliseconds of `zraft.system.clock`:
 
 =======  =====================================================================================================
-run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, office, follows, afterwards, retries,
-         ends_at_exit, daemon_within_ms, signal_to, stop_signal, ends_at_failure, names_programs, needs_clean_stop,
-         spares_daemon, exit_code_stands: run `argv` once no earlier hook is left. These may be null: `user` (the user
+run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, script_lease, follows, afterwards,
+         retries, ends_at_exit, daemon_within_ms, signal_to, stop_signal, ends_at_failure, names_programs,
+         needs_clean_stop, spares_daemon, exit_code_stands:
+         run `argv` once no earlier hook is left. These may be null: `user` (the user
          of the node), `timeout_ms`, and `follows`, the ``leader`` run that this run cleans up after. The following
-         belong to ``leader`` runs, and are null for all others. `deadline_ms`: when the script lease ends. `office`:
-         the script lease, with its term, two secrets of 32 bytes in hex (released, died), and lasting: whether the
+         belong to ``leader`` runs, and are null for all others. `deadline_ms`: when the script lease ends.
+         `script_lease`: its term, two secrets of 32 bytes in hex (released, died), and lasting: whether the
          effects of the hook outlast it. `afterwards`: a whole run
          order without ZRAFT_REASON, for the cleanup that the guard starts by itself when the deadline passes or the
          node dies. These may be left out: `retries`, whether this run is repeated if it fails, so that a lease waits
@@ -96,7 +97,7 @@ Message = dict[str, Any]
 
 
 class LeaseClaim(TypedDict):
-    """The script lease in the order of a ``leader`` run, where its key is ``office``."""
+    """The script lease in the order of a ``leader`` run."""
 
     term: int
     released: str
@@ -120,7 +121,7 @@ class RunOrder(TypedDict):
     timeout_ms: int | None
     grace_ms: int
     deadline_ms: int | None
-    office: LeaseClaim | None
+    script_lease: LeaseClaim | None
     follows: int | None
     afterwards: RunOrder | None
     retries: NotRequired[bool]
@@ -166,7 +167,7 @@ _INTEGER_MAX = 1 << 63
 _NUMBER_DIGITS_MAX = 16
 _SECRET_DIGITS = 64
 _NICE = range(-20, 20)
-_LEADER_ONLY_FIELDS = ("deadline_ms", "office", "afterwards")
+_LEADER_ONLY_FIELDS = ("deadline_ms", "script_lease", "afterwards")
 """Fields that only ``leader`` runs have."""
 SCRIPT_OPTIONS = (
     "ends_at_exit",
@@ -349,7 +350,7 @@ ORDERS: Kinds = {
         "timeout_ms": _is_integer_or_null,
         "grace_ms": _is_integer,
         "deadline_ms": _is_integer_or_null,
-        "office": _is_lease_or_null,
+        "script_lease": _is_lease_or_null,
         "follows": _is_integer_or_null,
         "afterwards": _is_afterwards_or_null,
         "retries": _is_flag,
@@ -442,8 +443,8 @@ def flaw(message: object, kinds: Kinds) -> str | None:
         if unknown := message.keys() - fields.keys() - {"kind"}:
             return f"{kind} with {', '.join(sorted(unknown))[:80]}"
     wrong = [name for name, check in fields.items() if name in message and not check(message[name])]
-    # Only the node's order "run" has the field "office". For other hooks, the leader's fields must be null.
-    if not wrong and "office" in fields and message["event"] != "leader":
+    # Only the node's order "run" has the field "script_lease". For other hooks, the leader's fields must be null.
+    if not wrong and "script_lease" in fields and message["event"] != "leader":
         wrong = [name for name in _LEADER_ONLY_FIELDS if message[name] is not None]
     return f"{kind} with a wrong {', '.join(wrong)}" if wrong else None
 
@@ -562,6 +563,6 @@ def upgraded(order: Message) -> Message:
     """Return an order in today's words, if it is of 0.22: to a keeper, or to the guard that replaces a dead one."""
     if "is_service" not in order:
         return order
-    names = {"is_service": "ends_at_exit"}
+    names = {"is_service": "ends_at_exit", "office": "script_lease"}
     kept = {names.get(name, name): value for name, value in order.items() if not name.startswith("signals_")}
     return kept | {"signal_to": SignalTo.of(order)}

@@ -153,8 +153,7 @@ class RunQueue:
     3. The waiting run.
     4. The retry of a failed cleanup, if the node orders no more runs (`_own_retry`).
 
-    In an order, ``office`` is the script lease, and ``follows`` the number of the leader hook's run that it comes
-    after.
+    In an order, ``follows`` is the number of the leader hook's run that it comes after.
     """
 
     def __init__(self) -> None:

@@ -51,7 +51,7 @@ class GuardLease:
         self.seq: int = order["seq"]
         self.deadline_ms: int | None = order["deadline_ms"]
         """When the lease ends unless it is renewed; None if it has no deadline."""
-        self.claim: LeaseClaim | None = order["office"]
+        self.claim: LeaseClaim | None = order["script_lease"]
         """Term and secrets of the lease; None if the run has none."""
         self.afterwards: RunOrder | None = order["afterwards"]
         """The order for the cleanup that the guard starts by itself."""
@@ -72,8 +72,6 @@ class GuardLeases:
       starts. That cleanup is due once `_reason` is set too.
     * May a secret be published? A lease waits in `_unpublished` until it is closed, no leader hook runs, and both
       `_uncleaned` and `_unstopped` are empty. `over` then returns it.
-
-    In an order, ``office`` is the lease with its term and secrets, which `GuardLease` calls its `claim`.
     """
 
     def __init__(self) -> None:
@@ -154,7 +152,7 @@ class GuardLeases:
 
     def is_closed(self, order: RunOrder) -> bool:
         """Return whether a run is ordered under a lease that the guard has closed, and whose secret may be public."""
-        return order["office"] is not None and order["office"]["term"] <= self._newest_closed_term
+        return order["script_lease"] is not None and order["script_lease"]["term"] <= self._newest_closed_term
 
     def has_cleaned_up(self, follows: int | None) -> bool:
         """Return whether the guard has started the cleanup after the `leader` run `follows` by itself."""
@@ -208,8 +206,8 @@ class GuardLeases:
 
     def escaped(self, order: RunOrder) -> None:
         """Record that a leader hook may have left a process that cannot be ended."""
-        if order["office"] is not None:
-            self._escaped_term = order["office"]["term"]
+        if order["script_lease"] is not None:
+            self._escaped_term = order["script_lease"]["term"]
 
     def ended(self, event: str, *, by_itself: bool = True) -> None:
         """Record that no process of a hook is left. A cleanup hook has cleaned up after all earlier runs.

@@ -258,7 +258,7 @@ def _facts(nodes: VoterCount) -> Facts:
     voters = [nodes.known[name] for name in nodes.answering]
     leader = leading(nodes.known)
     best_informed = leader or max(known, key=lambda each: each.last_applied, default=None)
-    lease = None if best_informed is None else best_informed.office  # A status has the script lease under this name.
+    lease = None if best_informed is None else best_informed.script_lease
     last_node = newest_summary(known).node
     return Facts(
         nodes=nodes,

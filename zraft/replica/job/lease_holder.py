@@ -462,7 +462,7 @@ class LeaseHolder:
             assert current.term == self._raft.term, f"secrets of term {current.term} in term {self._raft.term}"
             self._guard_deadline = self._script_deadline()
             order["deadline_ms"] = int(self._guard_deadline)
-        order["office"] = {  # The protocol's name for the script lease.
+        order["script_lease"] = {
             "term": current.term,
             "released": current.released.hex(),
             "died": current.died.hex(),
