@@ -75,8 +75,8 @@ def test_oneshot_cleanup_counts_towards_handover(load: Load) -> None:
 
 
 def test_slower_cleanup_of_oneshot_counts(load: Load) -> None:
-    cleaners = "follower: {run: good.sh, timeout_ms: 1000}, stop: {run: good.sh, timeout_ms: 20000}"
-    settings = hook_settings(load(f"hooks: {{leader: {{run: good.sh, mode: oneshot}}, {cleaners}}}"), "n1", {})
+    cleanup_hooks = "follower: {run: good.sh, timeout_ms: 1000}, stop: {run: good.sh, timeout_ms: 20000}"
+    settings = hook_settings(load(f"hooks: {{leader: {{run: good.sh, mode: oneshot}}, {cleanup_hooks}}}"), "n1", {})
     assert settings.handover_ms == 1_000 + 5_000 + 500 + 20_000 + 5_000 + 500
     assert parts(settings)[3] == ("stop", 20_000)
 

@@ -114,13 +114,13 @@ def test_cleanup_follows_when_retry_has_expired(led: Guard) -> None:
     assert led.started[-1] == 5
 
 
-def kill_cleaner(guard: Guard) -> None:
+def kill_cleanup(guard: Guard) -> None:
     guard.order(4, "follower", follows=2)
     guard.finish(KILLED)
 
 
 def test_killed_cleanup_does_not_release_lease(led: Guard) -> None:
-    kill_cleaner(led)
+    kill_cleanup(led)
     assert led.released == []
     led.order(5, "follower")
     led.finish()
@@ -131,14 +131,14 @@ def test_killed_cleanup_does_not_release_lease(led: Guard) -> None:
 def test_killed_cleanup_of_unbounded_lease_releases_it(led: Guard, paused: str) -> None:
     if paused == "before":
         led.renew(2, None)
-    kill_cleaner(led)
+    kill_cleanup(led)
     if paused == "after":
         led.renew(2, None)
     assert led.released == [2]
 
 
 def test_killed_cleanup_says_nothing_about_later_lease(led: Guard) -> None:
-    kill_cleaner(led)
+    kill_cleanup(led)
     led.lead(5)
     for deadline_ms in (None, 60_000):  # Scripts are paused, and no more.
         led.renew(5, deadline_ms)

@@ -229,19 +229,19 @@ def test_cancelled_cleanup_does_not_run() -> None:
 
 def test_secret_needs_end_of_script_and_effects() -> None:
     """Every order of six things that may happen: compared with the rule, written down a second time."""
-    happenings = ("close", "leader ended", "cleaner started", "cleaner ended", "orphan", "renew")
+    happenings = ("close", "leader ended", "cleanup started", "cleanup ended", "orphan", "renew")
     for lasting, order in itertools.product((False, True), itertools.permutations(happenings)):
         leases, so_far, published = opened(script_lease=lease(1, lasting=lasting)), set(), False
         for happening in order:
-            if happening == "cleaner started" and "leader ended" not in so_far:
+            if happening == "cleanup started" and "leader ended" not in so_far:
                 break  # The guard starts nothing before that.
-            if happening == "cleaner ended" and "cleaner started" not in so_far:
+            if happening == "cleanup ended" and "cleanup started" not in so_far:
                 break
             so_far.add(happening)
             happen(leases, happening)
             published = published or terms(leases, leader_runs="leader ended" not in so_far) == [1]
             closed = bool({"close", "orphan"} & so_far)
-            clean = not lasting or "cleaner ended" in so_far
+            clean = not lasting or "cleanup ended" in so_far
             assert published == (closed and clean and "leader ended" in so_far), (lasting, order, so_far)
 
 
@@ -251,9 +251,9 @@ def happen(leases: GuardLeases, happening: str) -> None:
             leases.close()
         case "leader ended":
             leases.ended("leader")
-        case "cleaner started":
+        case "cleanup started":
             leases.started(run_order(2, "follower", "/x"))
-        case "cleaner ended":
+        case "cleanup ended":
             leases.ended("follower")
         case "orphan":
             leases.orphan()

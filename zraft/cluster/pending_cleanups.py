@@ -33,7 +33,7 @@ from zraft.errors import StorageError, ZraftError
 from zraft.files import Release
 from zraft.hooks.debts import Debt
 from zraft.hooks.deciding.previous_runs import LOCK, read_debts
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.job import bundled
 from zraft.job.compare import reported_job
 from zraft.raft.types import NodeId, Term
@@ -95,7 +95,7 @@ def cleanup_hook(report: Report) -> str:
     job = reported_job(report)
     if not bundled.is_own(job.leader):
         return ""
-    return " or ".join(event for event in CLEANERS if bundled.is_own(job.scripts.get(event)))
+    return " or ".join(event for event in CLEANUP_EVENTS if bundled.is_own(job.scripts.get(event)))
 
 
 def settings_by_node(settings: Config, answers: drift.Answers, nodes: Collection[NodeId]) -> dict[NodeId, Report]:
@@ -206,7 +206,7 @@ def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> li
 def _has_last_cleanup_failed(directory: Path) -> bool:
     """Return whether the last cleanup has left a run pending. A new run takes that over, so the status hides it."""
     runs = [data_as(event, HookEvent) for event in _recorded_runs(directory)]
-    cleanups = [run for run in runs if run is None or (run.event in CLEANERS and run.is_over)]
+    cleanups = [run for run in runs if run is None or (run.event in CLEANUP_EVENTS and run.is_over)]
     if not cleanups:
         return False
     # `owed` lists the cleanups that were still pending after that run.

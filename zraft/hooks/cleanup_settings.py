@@ -1,6 +1,6 @@
 """What a node's settings say about the cleanup: which hook undoes a run of the leader hook, and where. No I/O.
 
-The cleanup is a run of the follower hook or of the stop hook; the code calls these two *cleaners*. Until it has
+The cleanup is a run of the follower hook or of the stop hook. Until it has
 succeeded, the run of the leader hook is a `Debt`: a pending cleanup.
 
 A deployment may switch a symbolic link such as ``current`` while the job runs, but the cleanup must run in the release
@@ -14,7 +14,7 @@ import zlib
 
 from zraft.config.job.definition import Mode
 from zraft.hooks.debts import Debt
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.programs import HookSettings
 from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, as_it_stood, on_the_way_to
 
@@ -31,7 +31,7 @@ def new_debt(settings: HookSettings) -> Debt:
         return Debt()
     return Debt(
         job=_checksum(settings, "leader"),
-        cleaner=hook,
+        event=hook,
         cleanup=_checksum(settings, hook),
         is_lasting=is_own and leader.mode is Mode.ONESHOT,
         is_optional="follower" in settings.programs and not settings.retries("follower"),
@@ -44,13 +44,13 @@ def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[
     A cleanup gets `owed_links`, the snapshot of the run that it undoes. The leader hook gets the directories of the
     cleanup hooks, of whose links it must take a snapshot.
     """
-    if event in CLEANERS and owed_links:
+    if event in CLEANUP_EVENTS and owed_links:
         return {SNAPSHOT: owed_links}
-    cleaners = [settings.programs[each] for each in settings.cleanup.own]
-    if event != "leader" or not cleaners:
+    cleanup_hooks = [settings.programs[each] for each in settings.cleanup.own]
+    if event != "leader" or not cleanup_hooks:
         return {}
     directories = []
-    for each in cleaners:
+    for each in cleanup_hooks:
         directories += [each.cwd or settings.cwd, *each.path_env.get("PATH", "").split(os.pathsep)]
     return {TAKE_SNAPSHOT: json.dumps([*dict.fromkeys(directories)])}
 

@@ -17,7 +17,7 @@ from collections.abc import Iterable
 import msgspec
 from msgspec.structs import replace
 
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.system.links import is_switched
 from zraft.wire.decoding import convert
 from zraft.wire.event_types import HookEvent, HookState
@@ -35,7 +35,7 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Old data: it is also 0 in the events of 0.17 and earlier.
     """
-    cleaner: str = ""
+    event: str = msgspec.field(default="", name="cleaner")
     """The event of the user's hook that undoes it: ``follower``, or else ``stop``; empty if there is neither."""
     cleanup: int = 0
     """A checksum of the definition of that cleanup hook."""
@@ -50,8 +50,8 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def is_lost_for(self, new: Debt) -> bool:
         """Return whether this debt needs a hook that the configuration of `new` no longer has."""
-        is_needed = self.cleaner == "follower" or (self.cleaner == "stop" and self.is_lasting)
-        return is_needed and not self.is_optional and (not new.cleaner or self.is_given_up_for(new))
+        is_needed = self.event == "follower" or (self.event == "stop" and self.is_lasting)
+        return is_needed and not self.is_optional and (not new.event or self.is_given_up_for(new))
 
     def is_given_up_for(self, new: Debt) -> bool:
         """Return whether both the leader hook and its cleanup hook have been replaced.
@@ -59,7 +59,7 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
         `new` is the debt that a run would create under the current configuration.
         """
         has_other_job = self.job not in (0, new.job)  # 0 is no checksum, so it shows no change.
-        has_same_cleanup = self.cleaner and self.cleanup == new.cleanup
+        has_same_cleanup = self.event and self.cleanup == new.cleanup
         return has_other_job and not has_same_cleanup
 
     def inherited_by(self, new: Debt) -> Debt:
@@ -110,11 +110,11 @@ class Debts:
             is_unrecorded = has_ended and not self.owed  # The node died as the hook started.
             if event.state == HookState.STARTED or is_unrecorded:
                 self._begin(event.links)
-        elif event.event in CLEANERS and event.state == HookState.STARTED:
+        elif event.event in CLEANUP_EVENTS and event.state == HookState.STARTED:
             self._cleanup_links = event.links
             if self.owed and not self.owed[-1].job:  # Only the guard has recorded that run.
                 self.owed[-1] = replace(self.owed[-1], links=self._cleanup_links)
-        elif event.event in CLEANERS and event.is_over:
+        elif event.event in CLEANUP_EVENTS and event.is_over:
             self._cleanup_ended(event.event, has_succeeded=result_of(event) is Result.SUCCEEDED)
 
     def script_exited(self) -> None:
@@ -125,7 +125,7 @@ class Debts:
     def for_record(self, event: HookEvent) -> HookEvent:
         """Return an event with the current debts in ``owed``, if it must record them. Call `observe` first."""
         is_of_run = event.event == "leader" and event.state in (HookState.STARTED, HookState.ENDED)
-        is_of_cleanup = event.event in CLEANERS and event.is_over
+        is_of_cleanup = event.event in CLEANUP_EVENTS and event.is_over
         if not (is_of_run or is_of_cleanup):
             return event
         if not any(each.job for each in (*self._recorded, *self.owed)):  # No run needs a cleanup, or has needed one.
@@ -149,7 +149,7 @@ class Debts:
         if not self.owed:
             return
         debt = self.owed[-1]
-        if debt.is_lasting and event not in ("stop", debt.cleaner):
+        if debt.is_lasting and event not in ("stop", debt.event):
             return  # The bundled follower hook stops nothing.
         if not has_succeeded:
             self.owed[-1] = replace(debt, has_failed=True)

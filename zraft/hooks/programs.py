@@ -1,7 +1,7 @@
 """The settings of a node's hooks, and the orders that tell the guard to run them.
 
 A hook is any executable file that the configuration names under `hooks`. It gets arguments, environment variables and a
-timeout. A *bundled* hook is one of zraft's unchanged samples. A *cleanup hook*, or *cleaner*, is the follower hook or
+timeout. A *bundled* hook is one of zraft's unchanged samples. A *cleanup hook* is the follower hook or
 the stop hook. With floating IPs, the hook is the *address holder* ``zraft-floating-ip``, and the user's command runs
 *behind* it, as its child.
 """
@@ -24,7 +24,7 @@ from zraft.errors import ConfigError
 from zraft.floating_ip.command_line import STOP_SETTING, Call
 from zraft.hooks.debts import Debt
 from zraft.hooks.guard.protocol import RunOrder
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.restart_policy import OnFailure, RestartPolicy
 from zraft.hooks.running.address_order import for_addresses
 from zraft.job import bundled
@@ -159,7 +159,7 @@ class CleanupRule(NamedTuple):
         """Return the rule for these hooks. The follower hook's `on_failure` counts for the stop hook too."""
         leader = programs.get("leader", _NO_HOOK)
         follower = programs.get("follower", _NO_HOOK)
-        present = tuple(event for event in CLEANERS if event in programs)
+        present = tuple(event for event in CLEANUP_EVENTS if event in programs)
         own = tuple(event for event in present if programs[event].own_command)
         if "power_off" in programs:
             blocking = present
@@ -343,7 +343,7 @@ def _program(config: Config, event: str, found: Hook) -> Program:
         stop_signal=signal.Signals[f"SIG{found.stop_signal}"].value,
         restarts_on_success=found.on_success == "restart",
     )
-    if event in CLEANERS and program.own_command:
+    if event in CLEANUP_EVENTS and program.own_command:
         return msgspec.structs.replace(program, file=_file_of(program.own_command))
     return program
 

@@ -21,7 +21,7 @@ from zraft.hooks.deciding.previous_runs import (
     take_orphan_reports,
 )
 from zraft.hooks.deciding.scheduler import HookScheduler
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.programs import HookSettings, hook_settings
 from zraft.hooks.running.guard_reports import Failed, GuardReport, Started, Strays
 from zraft.job.checking.job_shell import node_warnings
@@ -65,7 +65,7 @@ def new_scheduler(
 
 def previous_runs(config: Config, node_id: NodeId, event_file: EventFile) -> PreviousRuns:
     """Return what earlier processes of this node have recorded about their hook runs."""
-    has_cleanup = any(config.hooks.program(event) for event in CLEANERS)
+    has_cleanup = any(config.hooks.program(event) for event in CLEANUP_EVENTS)
     return read_previous_runs(event_file.hooks, config.data_directory(node_id), has_cleanup=has_cleanup)
 
 

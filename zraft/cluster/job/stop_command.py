@@ -11,7 +11,7 @@ import shlex
 
 from zraft.config.effective import Report
 from zraft.config.job.definition import Arguments
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.programs import FINDING, HookSettings, Program, RunContext, run_order
 from zraft.job import bundled
 from zraft.job.compare import reported_job
@@ -25,7 +25,7 @@ def stop_advice(node: NodeId, report: Report, links: str, term: Term) -> str:
     The command has the variables that zraft sets. The user's own are left out, because they may hold secrets.
     """
     job = reported_job(report)
-    own = [event for event in CLEANERS if (hook := job.scripts.get(event)) and not bundled.is_default(hook)]
+    own = [event for event in CLEANUP_EVENTS if (hook := job.scripts.get(event)) and not bundled.is_default(hook)]
     event = next((each for each in own if job.scripts[each].command is not None), None)
     if event is None:
         return ""

@@ -40,10 +40,10 @@ class LastCleanup:
 
     def use(self, settings: HookSettings) -> None:
         """Watch the cleanup hooks of these settings. The warning about a hook ends with its removal."""
-        self._cleaners = settings.cleanup.own
-        self._timeouts_ms = {event: settings.programs[event].timeout_ms or 0 for event in self._cleaners}
+        self._cleanup_hooks = settings.cleanup.own
+        self._timeouts_ms = {event: settings.programs[event].timeout_ms or 0 for event in self._cleanup_hooks}
         self._blocks = settings.cleanup.blocks
-        if self._timed_out not in self._cleaners:
+        if self._timed_out not in self._cleanup_hooks:
             self._timed_out = ""
 
     def observe(self, event: HookEvent) -> None:
@@ -51,7 +51,7 @@ class LastCleanup:
         if event.event == "leader" and event.state in (HookState.STARTED, HookState.FAILED):
             self._uncleaned_term = event.term
             self._is_first_try = True
-        elif event.event in self._cleaners and self._uncleaned_term and (end := ScriptExit.of_event(event)):
+        elif event.event in self._cleanup_hooks and self._uncleaned_term and (end := ScriptExit.of_event(event)):
             self._cleanup_ended(event, end)
 
     def _cleanup_ended(self, event: HookEvent, end: ScriptExit) -> None:

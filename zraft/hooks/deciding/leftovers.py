@@ -6,7 +6,7 @@ The leader hook may start a daemon, which runs until the node stops leading. The
 from collections.abc import Sequence
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.programs import Program
 from zraft.hooks.running.guard_reports import Ended, Exited, RunReport
 from zraft.hooks.running.holder_reports import DaemonEnded, HolderReport, ProcessesGone, ProcessesLeft
@@ -58,7 +58,7 @@ def _warning(event: str, program: Program, processes: str) -> str:
     """Return the warning about the processes that a hook has left; "" for a leader hook that may start a daemon."""
     if event == "leader" and program.mode is not Mode.SERVICE:
         return ""
-    if event in CLEANERS:
+    if event in CLEANUP_EVENTS:
         return (
             f"the {event} hook exited, but left {processes}. At a start or a handover, the job waits for that"
             f" until zraft ends it at the hook's timeout. {START_IT_ELSEWHERE}"

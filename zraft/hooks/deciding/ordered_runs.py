@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from zraft.hooks.cleanup_settings import link_variables
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.programs import HookSettings, RunContext, run_order
 from zraft.raft.types import NodeId, Term
 
@@ -52,7 +52,7 @@ class OrderedRuns:
     @property
     def is_cleaning(self) -> bool:
         """Whether a cleanup hook runs here, or waits to run."""
-        return self.has_any(*CLEANERS)
+        return self.has_any(*CLEANUP_EVENTS)
 
     def order(
         self, settings: HookSettings, event: str, context: RunContext, owed_links: str, follows: int | None = None
@@ -62,7 +62,7 @@ class OrderedRuns:
         For a cleanup, `follows` is the number of the run that it undoes, and `owed_links` is that run's snapshot of
         symbolic links (`zraft.system.links`).
         """
-        if event in CLEANERS and context.leader == settings.node:  # It no longer leads when this hook runs.
+        if event in CLEANUP_EVENTS and context.leader == settings.node:  # It no longer leads when this hook runs.
             context = replace(context, leader=None, leader_before=context.leader)
         seq = self.next_seq
         self.next_seq += 1

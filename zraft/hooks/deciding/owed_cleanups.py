@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from zraft.hooks.cleanup_settings import new_debt, place_to_repair
 from zraft.hooks.debts import Debt, Debts
 from zraft.hooks.deciding.lifecycle import Lifecycle
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.programs import HookSettings
 from zraft.wire.event_types import HookEvent
 from zraft.wire.script_exit import ScriptExit
@@ -68,7 +68,7 @@ class Cleanups:
             self.debts.script_exited()
         end = ScriptExit.of_event(event)
         self._are_of_earlier_boot &= event.event != "leader"
-        if event.event in CLEANERS and end is not None and not end.has_code_0:
+        if event.event in CLEANUP_EVENTS and end is not None and not end.has_code_0:
             event = replace(event, to_repair=self.to_repair)
             if self._are_of_earlier_boot:  # The host counts as powered off, so one try is enough.
                 del self.debts.owed[-1:]

@@ -27,7 +27,7 @@ from zraft.hooks.deciding.health_check import OUTPUT_MAX
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.output import dropped_text
 from zraft.hooks.guard.reports import PRINTED, RELEASED, UNBOUNDED
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.raft.types import Term
 from zraft.text import without_colours
 from zraft.wire.decoding import convert
@@ -275,7 +275,7 @@ def _is_interrupted(runs: list[_Run]) -> bool:
         place = boot_order[boot_id], run.seq
         if run.event == "leader" and run.state not in _NEVER_RAN:
             last_leader_run = max(last_leader_run, place)
-        elif run.event in CLEANERS and run.is_over and run.reason != ExitReason.GUARD_DIED:
+        elif run.event in CLEANUP_EVENTS and run.is_over and run.reason != ExitReason.GUARD_DIED:
             last_cleanup = max(last_cleanup, place)
     return last_leader_run > last_cleanup
 

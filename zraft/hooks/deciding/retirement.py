@@ -10,7 +10,7 @@ from zraft.hooks.deciding.ordered_runs import OrderedRuns
 from zraft.hooks.deciding.owed_cleanups import Cleanups
 from zraft.hooks.deciding.retries import Retry
 from zraft.hooks.guard.protocol import ScriptOrder
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.programs import HookSettings
 
 
@@ -58,14 +58,14 @@ class Retirement:
         """Return the orders that end the hooks which undo no run, or whose failed work passes to the new job."""
         owed = self._debts.owed
         is_undoing = self._runs.has_any("leader") or (bool(owed) and not owed[-1].has_failed)
-        needed = ("leader", *CLEANERS) if is_undoing else ()
+        needed = ("leader", *CLEANUP_EVENTS) if is_undoing else ()
         needless = [run.event for run in self._runs.active.values() if run.event not in needed]
         return self._runs.kill(*needless, grace_ms=self._settings.grace_ms)
 
     @property
     def _keeps_cleanup(self) -> bool:
         """Whether the old hooks must stay for a pending cleanup."""
-        owed = [each for each in self._debts.owed if each.cleaner]
+        owed = [each for each in self._debts.owed if each.event]
         return bool(owed) and not (owed[-1].has_failed and self._passes_failure_on)
 
     @property

@@ -31,7 +31,7 @@ from zraft.hooks.guard.run_queue import (
     Survivors,
     TellFailure,
 )
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.guard.strays import MARK, Strays, mark_of
 from zraft.system import family, procfs
 from zraft.system.clock import boot_ms
@@ -141,7 +141,7 @@ class Executor:
             self._queue.parked_ended(self._parked.outcome(), boot_ms())
             self.carry_out()
         if self.run is not None and not self._is_end_told and self.run.over(self._spared_by(self.run)):
-            self._spares_strays &= self.run.event not in CLEANERS
+            self._spares_strays &= self.run.event not in CLEANUP_EVENTS
             if self._may_go_on(now_ms):
                 self._is_end_told = True
                 self._queue.ended(self.run.outcome(), boot_ms())
@@ -270,7 +270,7 @@ class Executor:
         """Return a cleanup with the links of the run that it undoes. The node may order it before it knows them."""
         # Prefer the links of the active run, and else take those of the last leader hook.
         links = self.run.links if self.run is not None and self.run.links else self._owed_links
-        if order["event"] not in CLEANERS or not links:
+        if order["event"] not in CLEANUP_EVENTS or not links:
             return order
         return {**order, "env": order["env"] | {SNAPSHOT: links}}
 
@@ -286,9 +286,9 @@ class Executor:
         end = run.outcome()
         if run.event == "leader" and run.started:
             self._owed_links = run.links
-        elif run.event in CLEANERS and end.is_done and end.exit_code == 0:
+        elif run.event in CLEANUP_EVENTS and end.is_done and end.exit_code == 0:
             self._owed_links = ""
-        if run.event in CLEANERS and run.started and not run.was_interrupted:
+        if run.event in CLEANUP_EVENTS and run.started and not run.was_interrupted:
             self._reporter.cleaned()
 
     # The keeper for the next run

@@ -14,9 +14,9 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from zraft.hooks.guard.protocol import FINISH, LeaseClaim, RunOrder
-from zraft.hooks.guard.script_lease import CLEANERS, FailedCleanup, GuardLease, GuardLeases
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS, FailedCleanup, GuardLease, GuardLeases
 
-_ROLE_EVENTS = ("leader", *CLEANERS)
+_ROLE_EVENTS = ("leader", *CLEANUP_EVENTS)
 """Events for a role of the node: a run for one of them ends an earlier lease.
 The others, such as `candidate` and `leader_changed`, leave the lease alone."""
 NOTIFICATION_MS = 500.0
@@ -210,7 +210,7 @@ class RunQueue:
         if self._survivors is Survivors.FOREIGN and self.leases.closed_term:
             return self.leases.closed_term
         needs_clean_stop = self.active is not None and self.active.get("needs_clean_stop", False)
-        is_last_cleanup = self.closed and self._active_event in CLEANERS and needs_clean_stop
+        is_last_cleanup = self.closed and self._active_event in CLEANUP_EVENTS and needs_clean_stop
         return self.leases.stopping_term or (0 if is_last_cleanup else None)
 
     @property
@@ -246,7 +246,7 @@ class RunQueue:
             self._skip(order, "deadline")
             return
         is_role_event = order["event"] in _ROLE_EVENTS
-        if order["event"] in CLEANERS and order.get("needs_clean_stop"):
+        if order["event"] in CLEANUP_EVENTS and order.get("needs_clean_stop"):
             self.leases.await_success()
         if is_role_event:
             self.leases.close()
@@ -261,7 +261,7 @@ class RunQueue:
             self._skip(self.waiting, "newer")
         self.waiting = order
         # One cleanup is enough, so a new one replaces one that has not started.
-        self._unstarted_cleanup = None if order["event"] in CLEANERS else self._unstarted_cleanup
+        self._unstarted_cleanup = None if order["event"] in CLEANUP_EVENTS else self._unstarted_cleanup
         if is_role_event and self._active_event == "leader":
             self._park_or_end(order, "replaced", now_ms)
         elif is_role_event and self.active is not None and self._notification_until is None:
@@ -321,13 +321,13 @@ class RunQueue:
         self.closed = True
         self.waiting = None
         self.leases.orphan()
-        if self._active_event not in CLEANERS:
+        if self._active_event not in CLEANUP_EVENTS:
             self._park_or_end(self.leases.due_cleanup, "node_died", now_ms, ORPHAN_GRACE_MS_MAX)
 
     def abandon(self) -> RunOrder | None:
         """Return the order of the cleanup still due after all hooks were killed, if any. Invalidates the queue."""
         self.leases.orphan()
-        unfinished = self.active if self._active_event in CLEANERS else None
+        unfinished = self.active if self._active_event in CLEANUP_EVENTS else None
         if self.leases.cleanup_is_due:
             return self.leases.take_afterwards()
         return self._unstarted_cleanup or unfinished
@@ -348,7 +348,7 @@ class RunQueue:
         if self.waiting is not None and self.waiting["seq"] == lease.seq:
             self._skip(self.waiting, "deadline")
             self.waiting = None
-        if self._active_event not in CLEANERS:
+        if self._active_event not in CLEANUP_EVENTS:
             self._park_or_end(self.leases.due_cleanup, "deadline", now_ms, late_ms=int(late_ms))
 
     def tick(self, now_ms: float) -> None:
@@ -358,7 +358,7 @@ class RunQueue:
             self._end_parked(late_ms=int(now_ms - self._parked_until))
         if self._notification_until is not None and now_ms >= self._notification_until:
             self._notification_until = None
-            if self._active_event not in CLEANERS:
+            if self._active_event not in CLEANUP_EVENTS:
                 self._end("replaced")
 
     # Hooks. Until the caller has the lock of the node, a hook of another guard may run.
@@ -388,7 +388,7 @@ class RunQueue:
 
     @property
     def _is_cleanup_next(self) -> bool:
-        waits = self.waiting is not None and self.waiting["event"] in CLEANERS
+        waits = self.waiting is not None and self.waiting["event"] in CLEANUP_EVENTS
         return waits or self._unstarted_cleanup is not None or self.leases.cleanup_is_due
 
     def _take_next(self, now_ms: float) -> RunOrder | None:
@@ -456,7 +456,7 @@ class RunQueue:
         undoes_something = order["env"].get("ZRAFT_REASON") != "startup"
         may_repeat = undoes_something and end.was_interrupted and self._interruptions < INTERRUPTIONS_MAX
         why_put_off = "it was killed, or its keeper has ended" if may_repeat else end.lacked
-        if why_put_off is not None and order["event"] in CLEANERS:  # What a leader hook has done must be undone.
+        if why_put_off is not None and order["event"] in CLEANUP_EVENTS:  # What a leader hook has done must be undone.
             self._unstarted_cleanup, self._cleanup_retry_at = (
                 order,
                 now_ms + CLEANUP_RETRY_MS * max(1, self._interruptions),
@@ -471,7 +471,7 @@ class RunQueue:
         if end.has_failed:
             self.leases.failed(order["seq"])
         self.leases.finished(order, end.exit_code, now_ms, by_itself=end.is_done)
-        if order["event"] in CLEANERS and self.leases.stopping_term:
+        if order["event"] in CLEANUP_EVENTS and self.leases.stopping_term:
             self._actions.append(TellFailure(self.leases.stopping_term, end.failure))
 
     def _pass_deadline_on(self, lease: GuardLease) -> None:

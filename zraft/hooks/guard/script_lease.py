@@ -21,7 +21,7 @@ and never if the guard exits before. The same goes for a lease that a cleanup wi
 
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 
-CLEANERS = ("follower", "stop")
+CLEANUP_EVENTS = ("follower", "stop")
 """The events of the cleanup hooks, which undo a run of the leader hook."""
 RETRY_FIRST_MS = 250
 RETRY_DOUBLINGS_MAX = 7
@@ -189,7 +189,7 @@ class GuardLeases:
                 self._was_cut_short = False  # No cleanup has started after this run.
             if order.get("needs_clean_stop"):
                 self._unstopped = {min(self._unstopped, default=order["seq"]), order["seq"]}
-        elif order["event"] in CLEANERS:
+        elif order["event"] in CLEANUP_EVENTS:
             self._set_pending(None)
             self._was_cut_short = False  # This cleanup has only started.
 
@@ -217,22 +217,22 @@ class GuardLeases:
         so the cleanup counts as complete.
         """
         has_deadline = self.current is None or self.current.deadline_ms is not None
-        if event in CLEANERS:
+        if event in CLEANUP_EVENTS:
             self._was_cut_short = not by_itself
-        if event in CLEANERS and (by_itself or not has_deadline):
+        if event in CLEANUP_EVENTS and (by_itself or not has_deadline):
             self._uncleaned.clear()
             self.failed_cleanup = None
 
     def finished(self, order: RunOrder, exit_code: int | None, now_ms: float, *, by_itself: bool) -> None:
         """Record the end of a run as `ended` does, unless it is a failed cleanup whose retries a lease waits for."""
-        if order["event"] in CLEANERS and by_itself and exit_code == 0:
+        if order["event"] in CLEANUP_EVENTS and by_itself and exit_code == 0:
             self._unstopped.clear()
         if by_itself:
             has_failed = exit_code != 0
         else:  # A hook that was killed counts as failed only if it was the retry of a failed cleanup.
             has_failed = self.failed_cleanup is not None
         is_awaited = self._uncleaned and self.current is not None and not self.current.open
-        if not (has_failed and is_awaited and order["event"] in CLEANERS and order.get("retries")):
+        if not (has_failed and is_awaited and order["event"] in CLEANUP_EVENTS and order.get("retries")):
             self.ended(order["event"], by_itself=by_itself)
             return
         # Keep the record of the first failure, since the limit of the wait counts from then.

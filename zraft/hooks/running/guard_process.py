@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from zraft.hooks.guard.protocol import REPORTS, Decoder, Writer, encode
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.running.guard_reports import (
     Ended,
     Failed,
@@ -346,7 +346,7 @@ class _OwedCleanup:
         if order.get("afterwards") is not None:
             self._order = order["afterwards"]
             self._settling = {order["afterwards"]["seq"]}
-        elif self._order is not None and order.get("event") in CLEANERS:
+        elif self._order is not None and order.get("event") in CLEANUP_EVENTS:
             self._settling.add(order["seq"])
         elif order["kind"] == "forget":
             self._order = None

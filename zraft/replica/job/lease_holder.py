@@ -27,7 +27,7 @@ from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.deciding.previous_runs import NO_RUNS, PreviousRuns
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
-from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.running.guard_reports import Ended, GuardReport, Released, RunReport, Skipped
 from zraft.raft.types import EntryKind, NodeId, Role, Term
 from zraft.replica.environment import Clock, Guard
@@ -147,8 +147,7 @@ class LeaseHolder:
             self.power_off.reported(event, self._clock.now_ms())
         if self._scheduler.node_condition.needs_clean_stop and not self._scheduler.node_condition.is_clean:
             return event  # Only a cleanup that has succeeded proves anything (step 10).
-        # `CLEANERS` are the hooks that can be a cleanup.
-        if self._unbounded_proof is not None and event and event.event in CLEANERS and event.is_over:
+        if self._unbounded_proof is not None and event and event.event in CLEANUP_EVENTS and event.is_over:
             # The cleanup started only after all processes of earlier guards' hooks had exited.
             self.notices.prove(self._unbounded_proof, is_clean=event.state == HookState.ENDED)
             self._unbounded_proof = None
