@@ -22,9 +22,9 @@ from zraft.wire.power_off import HOOK_GONE
 
 NODE = {"id": "n1", "peer": "tcp://h:1", "client": "tcp://h:2", "events": "tcp://h:3"}
 PAIR = {"leader": {"run": "/start", "mode": "oneshot"}, "follower": "/stop"}
-DEBT = {"job": 1, "cleaner": "follower", "is_lasting": True}
-STARTED = {"event": "leader", "state": "started", "seq": 1, "owed": [DEBT]}
-FAILED = {"event": "follower", "state": "ended", "seq": 2, "exit_code": 1, "owed": [DEBT | {"has_failed": True}]}
+PENDING = {"job": 1, "cleaner": "follower", "is_lasting": True}
+STARTED = {"event": "leader", "state": "started", "seq": 1, "owed": [PENDING]}
+FAILED = {"event": "follower", "state": "ended", "seq": 2, "exit_code": 1, "owed": [PENDING | {"has_failed": True}]}
 SUCCEEDED = {"event": "follower", "state": "ended", "seq": 2, "exit_code": 0, "owed": []}
 FAILED_ON_STANDBY = {"event": "follower", "state": "ended", "seq": 1, "exit_code": 1}
 
@@ -52,8 +52,8 @@ def line_of(run):
     return msgspec.json.encode(Event(1, "zraft", "n1", "a", 1, 0, 1, None, "hook", {"hook": "/hook", "term": 1} | run))
 
 
-def answer(report, debts=(), **condition):
-    settings = msgspec.to_builtins(replace(report, debts_at_start=debts))
+def answer(report, pending=(), **condition):
+    settings = msgspec.to_builtins(replace(report, pending_at_start=pending))
     return replace(status("n1", "follower", 1, "n2"), condition=Condition(**condition), settings=settings)
 
 
@@ -148,24 +148,24 @@ def test_running_node_is_judged_by_its_status(report, condition, before_removal,
 
 
 @pytest.mark.parametrize(
-    ("debts", "condition", "runs", "expected"),
+    ("pending", "condition", "runs", "expected"),
     [
-        ([DEBT], {"owes_cleanup": True, "follower_failure": "exit code 1"}, [], [Progress.FAILED]),
-        ([DEBT], {}, [], []),
-        ([DEBT], {"is_holder": True}, [FAILED, STARTED], [Progress.FAILED]),
-        ([DEBT], {"is_holder": True}, [FAILED, SUCCEEDED, STARTED], []),
+        ([PENDING], {"owes_cleanup": True, "follower_failure": "exit code 1"}, [], [Progress.FAILED]),
+        ([PENDING], {}, [], []),
+        ([PENDING], {"is_holder": True}, [FAILED, STARTED], [Progress.FAILED]),
+        ([PENDING], {"is_holder": True}, [FAILED, SUCCEEDED, STARTED], []),
         ([], {"owes_cleanup": True, "is_cleaning": True}, [], []),
     ],
 )
-def test_restarted_node_is_judged_after_its_retry(report, record, *, debts, condition, runs, expected):
+def test_restarted_node_is_judged_after_its_retry(report, record, *, pending, condition, runs, expected):
     record(*runs)
-    found = pending_cleanups.of_restarted_node("n1", report(), answer(report(), debts, **condition))
+    found = pending_cleanups.of_restarted_node("n1", report(), answer(report(), pending, **condition))
     assert progress(found) == expected
 
 
 def test_restart_waits_only_for_the_first_retry(report):
     def waits(**condition):
-        own = answer(report(), [DEBT], owes_cleanup=True, **condition)
+        own = answer(report(), [PENDING], owes_cleanup=True, **condition)
         return pending_cleanups.is_retrying_at_startup(own)
 
     assert waits(is_cleaning=True)
@@ -175,7 +175,7 @@ def test_restart_waits_only_for_the_first_retry(report):
 
 def test_restart_into_another_job_names_the_old_service(report):
     new = report({"leader": "/other", "follower": "/undo"})
-    other = answer(new, [DEBT], owes_cleanup=True, follower_failure=HOOK_GONE)
+    other = answer(new, [PENDING], owes_cleanup=True, follower_failure=HOOK_GONE)
     (found,) = pending_cleanups.of_restarted_node("n1", report(), other)
     assert found.progress is Progress.FAILED and found.advice.endswith("/stop follower follower n1 1)")
 
@@ -196,7 +196,7 @@ def test_removal_waits_for_the_first_try_of_the_cleanup(report):
 
 def test_restart_judges_only_the_nodes_that_have_a_new_process(report, monkeypatch):
     rows = {node: {"state": "running", "pid": pid} for pid, node in enumerate(("n1", "n2"), 1)}
-    stuck = answer(report(), [DEBT], owes_cleanup=True, follower_failure="exit code 1")
+    stuck = answer(report(), [PENDING], owes_cleanup=True, follower_failure="exit code 1")
     monkeypatch.setattr(pending_cleanups, "rows_of", lambda _: {**rows})
     monkeypatch.setattr(pending_cleanups, "ask_statuses", lambda _, nodes, **__: dict.fromkeys(nodes, stuck))
     check = pending_cleanups.CleanupCheck(load_file_alone("/srv/cluster.yaml", json.dumps({"nodes": [NODE]})))

@@ -598,8 +598,8 @@ class Node:
 
     def _follow_reload(self) -> None:
         """Take the new job if nothing of the old one is left, as `JobReloads.turn` does."""
-        debts = self.scheduler.cleanups.debts.all
-        has_failed = any(each.has_failed for each in debts)
+        pending = self.scheduler.cleanups.pending.all
+        has_failed = any(each.has_failed for each in pending)
         holds = {
             Situation.RELOAD_WITH_REQUEST: self.raft.proposal is not None,
             Situation.RELOAD_IN_PAUSE: self.raft.lease_state.paused,

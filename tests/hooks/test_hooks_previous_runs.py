@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from tests.hooks.scheduler_rig import scheduler
 from zraft.errors import StorageError
-from zraft.hooks.deciding.previous_runs import LOCK, ORPHAN, read_debts, read_previous_runs
+from zraft.hooks.deciding.previous_runs import LOCK, ORPHAN, read_pending_cleanups, read_previous_runs
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.reports import RELEASED, UNBOUNDED
 from zraft.node.hooks import publish_late
@@ -92,23 +92,23 @@ def test_truncated_lines_are_ignored(tmp_path: Path) -> None:
 def test_event_that_cannot_be_decoded_counts_as_a_pending_cleanup(tmp_path: Path, damage) -> None:
     damaged = replace(STARTED, data=STARTED.data | damage)
     past = read_previous_runs([damaged], tmp_path)
-    assert (past.unreadable, len(past.debts), past.recorded) == (1, 1, ())
-    assert read_debts([damaged], tmp_path) == past.debts
+    assert (past.unreadable, len(past.pending), past.recorded) == (1, 1, ())
+    assert read_pending_cleanups([damaged], tmp_path) == past.pending
     cleanup = seen("follower", "ended", 3)
     cleanup.data["exit_code"] = 0
-    assert read_previous_runs([damaged, cleanup], tmp_path).debts == ()
+    assert read_previous_runs([damaged, cleanup], tmp_path).pending == ()
 
 
 def test_event_that_cannot_be_decoded_keeps_the_release_of_a_known_cleanup(tmp_path: Path) -> None:
     known = replace(STARTED, data=STARTED.data | {"links": '{"/current": "/1"}'})
-    (debt,) = read_previous_runs([known, replace(ENDED, data={})], tmp_path).debts
-    assert debt.links == known.data["links"]
+    (cleanup,) = read_previous_runs([known, replace(ENDED, data={})], tmp_path).pending
+    assert cleanup.links == known.data["links"]
 
 
 def test_report_of_a_guard_that_cannot_be_decoded_counts_as_a_pending_cleanup(tmp_path: Path) -> None:
     alone(tmp_path, noted("ended", "leader", 2, exit_code="zero"))
     past = read_previous_runs([seen("follower", "started", 1)], tmp_path)
-    assert (past.unreadable, len(past.debts), past.late) == (1, 1, ())
+    assert (past.unreadable, len(past.pending), past.late) == (1, 1, ())
 
 
 def test_nulls_of_a_guard_are_kept_for_publishing(tmp_path: Path) -> None:

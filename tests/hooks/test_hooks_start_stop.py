@@ -10,7 +10,7 @@ from tests.hooks.hooks_rig import lease
 from zraft import config
 from zraft.config.job.definition import Script
 from zraft.errors import ConfigError
-from zraft.hooks.cleanup_settings import new_debt
+from zraft.hooks.cleanup_settings import new_cleanup
 from zraft.hooks.programs import RunContext, hook_settings, run_order
 from zraft.job import bundled
 from zraft.job.checking.start_check import check_hooks
@@ -70,7 +70,7 @@ def test_hook_without_a_mode_behaves_as_any(others):
         for mode in ("", ", mode: any")
     )
     context = RunContext("leader", None, 3, "election", "n1", None, 1)
-    assert (without.cleanup, new_debt(without)) == (given.cleanup, new_debt(given))
+    assert (without.cleanup, new_cleanup(without)) == (given.cleanup, new_cleanup(given))
     assert run_order(without, "leader", 1, context) == run_order(given, "leader", 1, context)
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.hooks.scheduler_rig import following, guard_report
 from zraft import config
-from zraft.hooks.cleanup_settings import new_debt
+from zraft.hooks.cleanup_settings import new_cleanup
 from zraft.hooks.deciding.previous_runs import PreviousRuns
 from zraft.node import hooks as module
 
@@ -16,7 +16,7 @@ def start(monkeypatch, place, hooks, *, interrupted=False, rebooted_term=0):
     monkeypatch.setattr(module, "rebooted_term", lambda *_, **__: rebooted_term)
     settings = config.load(place / "cluster.yaml", text=f"{NODES}hooks: {{leader: /a, {hooks}}}", env={})
     past = PreviousRuns(
-        interrupted, [], None, None, debts=(new_debt(module.hook_settings(settings, "n1", {})),), term=TERM
+        interrupted, [], None, None, pending=(new_cleanup(module.hook_settings(settings, "n1", {})),), term=TERM
     )
     return module.new_scheduler(settings, "n1", {}, past)
 
@@ -40,7 +40,7 @@ def test_opting_out_ends_the_block_of_a_failed_cleanup(monkeypatch, tmp_path, ho
 def test_cleanup_of_an_earlier_boot_is_tried_once(monkeypatch, tmp_path, rebooted_term, is_owed):
     scheduler = start(monkeypatch, tmp_path, "follower: /b", interrupted=True, rebooted_term=rebooted_term)
     (order,) = scheduler.observe(following(TERM), 0)
-    assert scheduler.cleanups.debts.owed
+    assert scheduler.cleanups.pending.owed
     end = {"kind": "ended", "seq": order["seq"], "exit_code": 1, "signal": None, "reason": "exit", "late_ms": 0}
     event = scheduler.reported(guard_report(end), 0)
-    assert (bool(scheduler.cleanups.debts.owed), event.owed == []) == (is_owed, not is_owed)
+    assert (bool(scheduler.cleanups.pending.owed), event.owed == []) == (is_owed, not is_owed)

@@ -241,7 +241,7 @@ CHECKS = {
     ),
     "cleanups": Check(
         _pytest(
-            "tests/hooks/test_hooks_debts.py",
+            "tests/hooks/test_hooks_pending_cleanups.py",
             "tests/job/test_job_stop_rules.py",
             "tests/job/test_job_stop_command.py",
             "tests/cluster/test_cluster_pending_cleanups.py",

@@ -1,7 +1,7 @@
 """Finds the services that a stop, a restart or a removal of nodes may leave up.
 
 A *cleanup* is the run of the follower or stop hook that stops what the leader hook has started. Until it succeeds, it
-is *pending*, and the node records it as a `Debt`.
+is *pending*.
 
 A node reports its pending cleanups only while it runs and is a member, so the command that stops or removes it must
 tell the user. For a node that has exited, the command reads the recorded runs of its hooks, as the node does at its
@@ -31,9 +31,9 @@ from zraft.config import Config
 from zraft.config.effective import Report, settings_of
 from zraft.errors import StorageError, ZraftError
 from zraft.files import Release
-from zraft.hooks.debts import Debt
-from zraft.hooks.deciding.previous_runs import LOCK, read_debts
+from zraft.hooks.deciding.previous_runs import LOCK, read_pending_cleanups
 from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
+from zraft.hooks.pending_cleanups import PendingCleanup
 from zraft.job import bundled
 from zraft.job.compare import reported_job
 from zraft.raft.types import NodeId, Term
@@ -69,7 +69,7 @@ _WHY = {
 }
 
 
-class PendingCleanup(NamedTuple):
+class ServiceLeft(NamedTuple):
     """A node on which the user's service may still be up."""
 
     node: NodeId
@@ -110,7 +110,7 @@ def settings_by_node(settings: Config, answers: drift.Answers, nodes: Collection
 # -- nodes that have exited --------------------------------------------------------------------------------------------
 
 
-def of_stopped_node(node: NodeId, report: Report, within_s: float = 0) -> list[PendingCleanup]:
+def of_stopped_node(node: NodeId, report: Report, within_s: float = 0) -> list[ServiceLeft]:
     """Return what a node of this host has left. The guard of a killed node gets `within_s` to finish its cleanup."""
     hook = cleanup_hook(report)
     if not hook:
@@ -118,14 +118,14 @@ def of_stopped_node(node: NodeId, report: Report, within_s: float = 0) -> list[P
     directory = data_directory(node, report)
     try:
         runs = _recorded_runs(directory)
-        debts = read_debts(runs, directory)
-        if debts and within_s:
+        pending = read_pending_cleanups(runs, directory)
+        if pending and within_s:
             # The guard holds this lock until it exits.
             Release(directory / LOCK).wait(within_s)
-            debts = read_debts(_recorded_runs(directory), directory)
+            pending = read_pending_cleanups(_recorded_runs(directory), directory)
     except (OSError, StorageError) as error:
-        return [PendingCleanup(node, Progress.UNREADABLE, hook, error=str(error))]
-    return _of_debts(node, report, debts, max((run.term for run in runs), default=0))
+        return [ServiceLeft(node, Progress.UNREADABLE, hook, error=str(error))]
+    return _of_pending(node, report, pending, max((run.term for run in runs), default=0))
 
 
 def data_directory(node: NodeId, report: Report) -> Path:
@@ -143,45 +143,45 @@ def _recorded_runs(directory: Path) -> list[Event]:
     return [event for name in names for event in events.read_lines((folder / name).read_bytes().splitlines())]
 
 
-def _of_debts(node: NodeId, report: Report, debts: Collection[Debt], term: Term) -> list[PendingCleanup]:
+def _of_pending(node: NodeId, report: Report, pending: Collection[PendingCleanup], term: Term) -> list[ServiceLeft]:
     return [
-        PendingCleanup(
+        ServiceLeft(
             node=node,
-            progress=Progress.FAILED if debt.has_failed else Progress.UNFINISHED,
+            progress=Progress.FAILED if cleanup.has_failed else Progress.UNFINISHED,
             hook=cleanup_hook(report),
-            advice=stop_advice(node, report, debt.links, term),
+            advice=stop_advice(node, report, cleanup.links, term),
         )
-        for debt in debts
+        for cleanup in pending
     ]
 
 
 # -- nodes that run ----------------------------------------------------------------------------------------------------
 
 
-def of_running_node(node: NodeId, report: Report, status: Status | None) -> list[PendingCleanup]:
+def of_running_node(node: NodeId, report: Report, status: Status | None) -> list[ServiceLeft]:
     """Return the pending cleanup that a node reports. The run of a node that has the job is not pending."""
     hook = cleanup_hook(report)
     if not hook:
         return []
     if status is None:
-        return [PendingCleanup(node, Progress.UNREACHABLE, hook)]
+        return [ServiceLeft(node, Progress.UNREACHABLE, hook)]
     own = status.condition
     if own is None or not own.owes_cleanup:
         return []
     # `to_repair` names the file in which a cleanup has failed.
     has_failed = bool(own.to_repair or own.follower_failure)
-    return [PendingCleanup(node, Progress.FAILED if has_failed else Progress.UNFINISHED, hook)]
+    return [ServiceLeft(node, Progress.FAILED if has_failed else Progress.UNFINISHED, hook)]
 
 
-def of_removed_node(node: NodeId, report: Report, status: Status | None) -> list[PendingCleanup]:
+def of_removed_node(node: NodeId, report: Report, status: Status | None) -> list[ServiceLeft]:
     """Return the pending cleanup of a node that is no member any more. If it still has the job, that counts too."""
     hook = cleanup_hook(report)
     if hook and status is not None and status.condition is not None and status.condition.is_holder:
-        return [PendingCleanup(node, Progress.UNFINISHED, hook)]
+        return [ServiceLeft(node, Progress.UNFINISHED, hook)]
     return of_running_node(node, report, status)
 
 
-def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> list[PendingCleanup]:
+def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> list[ServiceLeft]:
     """Return what remains of the runs from before a restart, once the node has retried their cleanup.
 
     `before` has its settings before the restart. A cleanup counts if it is still pending, also if its hook is gone, and
@@ -189,17 +189,17 @@ def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> li
     """
     if status is None or not cleanup_hook(before):
         return [*of_running_node(node, before, None)]
-    debts = _debts_at_start(status)
-    if not debts:
+    pending = _pending_at_start(status)
+    if not pending:
         return []
     after = convert(status.settings, Report)
-    if pending := of_running_node(node, before, status):
-        has_failed = pending[0].progress is Progress.FAILED
-        debts = [replace(each, has_failed=each.has_failed or has_failed) for each in debts]
-        return [*_of_debts(node, before, debts, status.term)]
+    if left := of_running_node(node, before, status):
+        has_failed = left[0].progress is Progress.FAILED
+        pending = [replace(each, has_failed=each.has_failed or has_failed) for each in pending]
+        return [*_of_pending(node, before, pending, status.term)]
     has_job_again = status.condition is not None and status.condition.is_holder
     if has_job_again and _has_last_cleanup_failed(data_directory(node, after)):
-        return [PendingCleanup(node, Progress.FAILED, cleanup_hook(before))]
+        return [ServiceLeft(node, Progress.FAILED, cleanup_hook(before))]
     return []
 
 
@@ -217,12 +217,12 @@ def is_retrying_at_startup(status: Status) -> bool:
     """Return whether a restarted node is still at its first try to undo the runs of its earlier processes."""
     own = status.condition
     is_first_try = own is not None and own.owes_cleanup and own.is_cleaning and not own.follower_failure
-    return is_first_try and bool(_debts_at_start(status))
+    return is_first_try and bool(_pending_at_start(status))
 
 
-def _debts_at_start(status: Status) -> list[Debt]:
+def _pending_at_start(status: Status) -> list[PendingCleanup]:
     """Return the cleanups that were pending when the node's present process started."""
-    return convert(convert(status.settings, Report).debts_at_start, list[Debt]) if status.settings else []
+    return convert(convert(status.settings, Report).pending_at_start, list[PendingCleanup]) if status.settings else []
 
 
 def is_giving_job_up(status: Status) -> bool:
@@ -288,7 +288,7 @@ class CleanupCheck:
         """Return a text for each service left by the nodes that have restarted since, or exited and not come back."""
         return [each.text for each in self._of_restarted_nodes()] if self._reports else []
 
-    def _of_restarted_nodes(self) -> Iterator[PendingCleanup]:
+    def _of_restarted_nodes(self) -> Iterator[ServiceLeft]:
         for node, row in rows_of(self._settings).items():
             report = self._reports.get(node)
             if report is None or row["pid"] == self._rows[node]["pid"]:

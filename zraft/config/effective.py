@@ -76,8 +76,8 @@ class Report(msgspec.Struct, frozen=True):
     """A checksum of the job's saved PATH when the node took the job; None if that is unknown."""
     release: str | None = None
     """The name of the directory to which the job's link points; None without a link."""
-    debts_at_start: tuple[dict[str, Any], ...] = ()
-    """The cleanups that earlier processes have left pending, as `zraft.hooks.debts.Debt`."""
+    pending_at_start: tuple[dict[str, Any], ...] = msgspec.field(default=(), name="debts_at_start")
+    """The cleanups that earlier processes have left pending, as `zraft.hooks.pending_cleanups.PendingCleanup`."""
 
 
 def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting]:

@@ -1,7 +1,6 @@
 """What a node's settings say about the cleanup: which hook undoes a run of the leader hook, and where. No I/O.
 
-The cleanup is a run of the follower hook or of the stop hook. Until it has
-succeeded, the run of the leader hook is a `Debt`: a pending cleanup.
+The cleanup is a run of the follower hook or of the stop hook. Until it has succeeded, it is a `PendingCleanup`.
 
 A deployment may switch a symbolic link such as ``current`` while the job runs, but the cleanup must run in the release
 that has started the job. So each run of the leader hook takes a snapshot of where the links point
@@ -13,8 +12,8 @@ import os
 import zlib
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.debts import Debt
 from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
+from zraft.hooks.pending_cleanups import PendingCleanup
 from zraft.hooks.programs import HookSettings
 from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, as_it_stood, on_the_way_to
 
@@ -22,14 +21,14 @@ _CHECKSUMS = 1 << 20
 """The number of different checksums: enough to notice an edit, and too few to identify a password in the arguments."""
 
 
-def new_debt(settings: HookSettings) -> Debt:
+def new_cleanup(settings: HookSettings) -> PendingCleanup:
     """Return the pending cleanup that a new run of the leader hook creates. Its `links` are not known yet."""
     leader = settings.leader
     hook = settings.cleanup.hook
     is_own = leader.own_command is not None
     if not (hook or (is_own and leader.mode is not Mode.SERVICE)):
-        return Debt()
-    return Debt(
+        return PendingCleanup()
+    return PendingCleanup(
         job=_checksum(settings, "leader"),
         event=hook,
         cleanup=_checksum(settings, hook),
@@ -74,7 +73,7 @@ def place_to_repair(settings: HookSettings, links: str) -> str:
 
 
 def _checksum(settings: HookSettings, event: str) -> int:
-    """Return a checksum of a hook's command and directory. It is never 0, which means "none" in a `Debt`."""
+    """Return a checksum of a hook's command and directory. It is never 0, which means "none" in a `PendingCleanup`."""
     program = settings.programs.get(event)
     definition = None if program is None else [str(program.own_command), program.cwd or settings.cwd]
     return 1 + zlib.crc32(json.dumps(definition).encode()) % _CHECKSUMS

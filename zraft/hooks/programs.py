@@ -22,9 +22,9 @@ from zraft.config.job.definition import Command, Hook, Job, Mode, Script
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.errors import ConfigError
 from zraft.floating_ip.command_line import STOP_SETTING, Call
-from zraft.hooks.debts import Debt
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
+from zraft.hooks.pending_cleanups import PendingCleanup
 from zraft.hooks.restart_policy import OnFailure, RestartPolicy
 from zraft.hooks.running.address_order import for_addresses
 from zraft.job import bundled
@@ -219,7 +219,7 @@ class HookSettings(msgspec.Struct, frozen=True, dict=True):
     """Largest permitted deviation of a clock rate."""
     interrupted: bool = False
     """The previous process of this node died while its leader hook may have been running."""
-    debts: tuple[Debt, ...] = ()
+    pending: tuple[PendingCleanup, ...] = ()
     """The runs of the leader hook under earlier processes or settings that no cleanup has undone."""
     start_period_ms: int = 0
     """The start period of the health check."""

@@ -56,9 +56,11 @@ def new_scheduler(
     rebooted = rebooted_term(config.data_directory(node_id), term, is_needed=settings.cleanup.blocks)
     rebooted = rebooted if past.term <= rebooted else 0
     scheduler = HookScheduler(
-        replace(settings, interrupted=past.interrupted, debts=past.debts, rebooted_term=rebooted, job_term=past.term)
+        replace(
+            settings, interrupted=past.interrupted, pending=past.pending, rebooted_term=rebooted, job_term=past.term
+        )
     )
-    if scheduler.cleanups.debts.lost:
+    if scheduler.cleanups.pending.lost:
         logger.error("{}", lost_hook_warning(node_id))
     return scheduler
 

@@ -194,7 +194,7 @@ class ClientRequests:
             script_pid=run.pid,
             script_lines=run.last_lines,
             release=self.release_link.name if scheduler.settings.has_job else None,
-            debts_at_start=msgspec.to_builtins(scheduler.settings.debts),
+            pending_at_start=msgspec.to_builtins(scheduler.settings.pending),
         )
         status = msgspec.to_builtins(replica.status(request.log, request.until, with_values=True, with_private=True))
         return Reply(request.id, Outcome.DONE, status | {"settings": msgspec.to_builtins(report)}, replica.raft.leader)

@@ -111,7 +111,7 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     output: str = ""
     """The last line of a hook that did not exit with 0."""
     owed: list[dict[str, Any]] | None = None
-    """The node's pending cleanups, each a `Debt`. An empty list settles them all, while None says nothing."""
+    """The node's pending cleanups, each a `PendingCleanup`. An empty list settles them all, while None says nothing."""
     to_repair: str = ""
     """The file, or else the directory, of a cleanup that has failed."""
     check_failure: str = ""

@@ -172,7 +172,7 @@ def test_named_node_drops_its_cleanups_and_tells_the_leader(hosts):
     term = hosts["n1"].term
     leader = blocked(hosts)
     assert hosts.call(hosts["n1"], AssumeStopped(0, "n1", term)).outcome == Outcome.DONE
-    assert not hosts["n1"].scheduler.cleanups.debts.owed
+    assert not hosts["n1"].scheduler.cleanups.pending.owed
     hosts.until_started(leader)
 
 
@@ -221,4 +221,4 @@ def test_word_about_an_earlier_lease_drops_no_cleanup(hosts):
     term = hosts["n1"].term
     blocked(hosts)
     assert hosts["n1"].scheduler.assume_stopped(term - 1) is None
-    assert hosts["n1"].scheduler.cleanups.debts.owed
+    assert hosts["n1"].scheduler.cleanups.pending.owed

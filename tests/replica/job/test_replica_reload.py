@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.replica.virtual_power_off import Hosts
 from zraft.config.job.definition import Mode
-from zraft.hooks.cleanup_settings import new_debt
+from zraft.hooks.cleanup_settings import new_cleanup
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.programs import Program
 from zraft.hooks.restart_policy import OnFailure
@@ -301,8 +301,8 @@ def test_removed_job_is_forgotten_and_a_node_without_one_takes_one(hosts):
 
 def restart_with(hosts, programs, **settings):
     """Restart n1 with a pending cleanup of its job, and with other hooks."""
-    debt = replace(new_debt(hosts["n1"].scheduler.settings), is_lasting=True)
-    hosts.options["n1"]["hooks"] |= {"debts": (debt,), "job_term": hosts["n1"].term, **settings}
+    cleanup = replace(new_cleanup(hosts["n1"].scheduler.settings), is_lasting=True)
+    hosts.options["n1"]["hooks"] |= {"pending": (cleanup,), "job_term": hosts["n1"].term, **settings}
     hosts["n1"].kill()
     hosts.pair = programs
     hosts.boot("n1", has_hook=False)
@@ -342,7 +342,7 @@ def test_cleanup_whose_failures_are_ignored_is_never_lost():
 def test_lost_cleanup_is_recorded_for_the_next_start(hosts):
     restart_with(hosts, NEW)
     ended = [each.data for each in hosts["n1"].events if each.kind == "hook" and each.data["state"] == "ended"]
-    assert [debt["cleaner"] for debt in ended[-1]["owed"]] == ["follower"]
+    assert [cleanup["cleaner"] for cleanup in ended[-1]["owed"]] == ["follower"]
 
 
 def test_new_job_knows_which_terms_are_served_or_excused(hosts):

@@ -29,7 +29,7 @@ from zraft.cli.common.streams import print_note
 from zraft.client.observe.ready_wait import POLL_S, Statuses, is_involved
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster import pending_cleanups
-from zraft.cluster.pending_cleanups import PendingCleanup, Progress
+from zraft.cluster.pending_cleanups import Progress, ServiceLeft
 from zraft.config import Config
 from zraft.errors import ZraftError
 from zraft.job.state.job_state import job_state
@@ -162,7 +162,7 @@ class MemberCleanups:
         is_asked = not yes and sys.stdin is not None and sys.stdin.isatty()
         return "After the removal, zraft no longer reports that service" if self._warned and is_asked else ""
 
-    def _pending(self, node: NodeId) -> list[PendingCleanup]:
+    def _pending(self, node: NodeId) -> list[ServiceLeft]:
         """Return the pending cleanups of a node: from its status, or from its data here if it does not answer."""
         report = self._reports[node]
         status = self._statuses.get(node)
@@ -182,6 +182,6 @@ class MemberCleanups:
             for each in pending_cleanups.of_removed_node(node, report, status):
                 self._warn(each)
 
-    def _warn(self, cleanup: PendingCleanup) -> None:
+    def _warn(self, cleanup: ServiceLeft) -> None:
         self._warned.add(cleanup.node)
         print(f"zraft: warning: {cleanup.text}", file=sys.stderr, flush=True)

@@ -158,7 +158,7 @@ class ConditionTracker:
     @property
     def _awaits_other_cleanup(self) -> bool:
         """Whether a cleanup is pending that is not the work of the present follower hook."""
-        return bool(self._cleanups.debts.lost) or self._retirement.awaits_stop_hook
+        return bool(self._cleanups.pending.lost) or self._retirement.awaits_stop_hook
 
     @property
     def stop_failure(self) -> str:
@@ -168,7 +168,7 @@ class ConditionTracker:
     @property
     def _other_failure(self) -> str:
         """The failure of that other cleanup."""
-        if self._cleanups.debts.lost:
+        if self._cleanups.pending.lost:
             return HOOK_GONE
         return self._retirement.stop_hook.failure if self._retirement.awaits_stop_hook else ""
 

@@ -7,9 +7,8 @@ Processes follow one another and number their runs, so process and number give t
 A record that cannot be decoded is never skipped, since it may be the only trace of a service that is still up. It
 counts as a run of the leader hook, so a cleanup is pending unless a later record settles it.
 
-A guard whose node has died is an *orphan*, and its reports are *late*. A *debt* is a pending cleanup (`debts`). A
-`Notice` has the secret which proves that a script lease has ended. `life` and `boot_id` both identify one process of
-the node.
+A guard whose node has died is an *orphan*, and its reports are *late*. A `Notice` has the secret which proves that a
+script lease has ended. `life` and `boot_id` both identify one process of the node.
 """
 
 import json
@@ -22,12 +21,12 @@ import msgspec
 from msgspec import UNSET
 
 from zraft.errors import StorageError
-from zraft.hooks.debts import Debt, Debts
 from zraft.hooks.deciding.health_check import OUTPUT_MAX
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.output import dropped_text
 from zraft.hooks.guard.reports import PRINTED, RELEASED, UNBOUNDED
 from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
+from zraft.hooks.pending_cleanups import PendingCleanup, PendingCleanups
 from zraft.raft.types import Term
 from zraft.text import without_colours
 from zraft.wire.decoding import convert
@@ -118,7 +117,7 @@ class PreviousRuns(NamedTuple):
     """Proof that this node's last script lease has ended; None if its cleanup was cut short."""
     unbounded: Notice | None
     """Proof of release for the last lease without a deadline; valid once a cleanup has ended in this process."""
-    debts: tuple[Debt, ...] = ()
+    pending: tuple[PendingCleanup, ...] = ()
     """The runs of the leader hook that no cleanup has undone."""
     late: tuple[LateReport, ...] = ()
     """All that the guard recorded after its node had died, for people."""
@@ -172,7 +171,7 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
         alone=[event for event in by_guard if event is not _UNREADABLE],
         released=released,
         unbounded=unbounded,
-        debts=_debts(runs),
+        pending=_pending(runs),
         late=tuple(report for report in late if report.is_readable),
         recorded=tuple(run.event for run in by_node if run.event is not _UNREADABLE),
         unreadable=sum(run.event is _UNREADABLE for run in runs),
@@ -181,10 +180,10 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
     )
 
 
-def read_debts(recorded: Iterable[Event], directory: Path) -> tuple[Debt, ...]:
-    """Return the `PreviousRuns.debts` of a node that is down, and change no file. May raise `StorageError`."""
+def read_pending_cleanups(recorded: Iterable[Event], directory: Path) -> tuple[PendingCleanup, ...]:
+    """Return the `PreviousRuns.pending` of a node that is down, and change no file. May raise `StorageError`."""
     late = _late_reports(_read(directory / ORPHAN))
-    return _debts(_in_order(_decoded(recorded), _without_output(late)))
+    return _pending(_in_order(_decoded(recorded), _without_output(late)))
 
 
 def _decoded(recorded: Iterable[Event]) -> list[_Run]:
@@ -198,10 +197,10 @@ def _decoded(recorded: Iterable[Event]) -> list[_Run]:
 
 
 def _as_hook_event(data: dict[str, Any]) -> HookEvent:
-    """Return the decoded event, or `_UNREADABLE` if it or its list of debts is invalid."""
+    """Return the decoded event, or `_UNREADABLE` if it or its list of pending cleanups is invalid."""
     try:
         event = convert(data, HookEvent)
-        convert(event.owed or [], list[Debt])
+        convert(event.owed or [], list[PendingCleanup])
     except msgspec.ValidationError:
         return _UNREADABLE
     return event
@@ -292,13 +291,13 @@ def _is_unended(last: HookEvent) -> bool:
     return not last.is_over or last.reason == ExitReason.GUARD_DIED or last is _UNREADABLE
 
 
-def _debts(runs: list[_Run]) -> tuple[Debt, ...]:
+def _pending(runs: list[_Run]) -> tuple[PendingCleanup, ...]:
     """Return the cleanups that are pending after these runs."""
     boot_order = _boot_order(runs)
-    debts = Debts(Debt())
+    pending = PendingCleanups(PendingCleanup())
     for run in sorted(runs, key=lambda run: boot_order[run.boot_id]):
-        debts.observe(run.event)
-    return tuple(debts.owed)
+        pending.observe(run.event)
+    return tuple(pending.owed)
 
 
 def _boot_order(runs: list[_Run]) -> dict[str, int]:

@@ -1,8 +1,8 @@
 """Decides when a node may exchange its hooks for those of a new job, as after ``zraft job set``. No I/O.
 
 From the moment at which new settings wait, the node *retires* the old job: it starts no run of it, and gives up its
-script lease (`LeaseHolder.must_end_term`). It keeps the old hooks until no run is active, and no cleanup is pending. A
-pending cleanup is a `Debt`. See step 14 in `guarantee`.
+script lease (`LeaseHolder.must_end_term`). It keeps the old hooks until no run is active, and no cleanup is pending.
+See step 14 in `guarantee`.
 """
 
 from zraft.hooks.deciding.lifecycle import Lifecycle
@@ -24,7 +24,7 @@ class Retirement:
         self._settings = settings
         self._life = life
         self._runs = runs
-        self._debts = cleanups.debts
+        self._pending = cleanups.pending
         self.stop_hook = Retry()
         """The retries of the stop hook, if `needs_stop_hook`."""
 
@@ -56,7 +56,7 @@ class Retirement:
 
     def end_needless_runs(self) -> list[ScriptOrder]:
         """Return the orders that end the hooks which undo no run, or whose failed work passes to the new job."""
-        owed = self._debts.owed
+        owed = self._pending.owed
         is_undoing = self._runs.has_any("leader") or (bool(owed) and not owed[-1].has_failed)
         needed = ("leader", *CLEANUP_EVENTS) if is_undoing else ()
         needless = [run.event for run in self._runs.active.values() if run.event not in needed]
@@ -65,7 +65,7 @@ class Retirement:
     @property
     def _keeps_cleanup(self) -> bool:
         """Whether the old hooks must stay for a pending cleanup."""
-        owed = [each for each in self._debts.owed if each.event]
+        owed = [each for each in self._pending.owed if each.event]
         return bool(owed) and not (owed[-1].has_failed and self._passes_failure_on)
 
     @property

@@ -111,7 +111,7 @@ class HookScheduler:
         if retry_or_notification is None:
             return []
         event, context = retry_or_notification
-        return [self.runs.order(self.settings, event, context, self.cleanups.debts.links)]
+        return [self.runs.order(self.settings, event, context, self.cleanups.pending.links)]
 
     @property
     def deadline(self) -> float:
@@ -214,13 +214,13 @@ class HookScheduler:
         self.runs.leader_run = None
         context = self.role_hooks.context(previous, now)
         self.role_hooks.first_tries[event] = context
-        order = self.runs.order(self.settings, event, context, self.cleanups.debts.links, follows)
+        order = self.runs.order(self.settings, event, context, self.cleanups.pending.links, follows)
         if event == "leader":
             self.runs.leader_run = order["seq"]
             self.role_hooks.retries["follower"].ordered(is_retry=False)
             if "follower" in self.settings.programs:
                 context = self.role_hooks.context("leader", now, role="follower")
-                order["afterwards"] = self.runs.order_afterwards(self.settings, context, self.cleanups.debts.links)
+                order["afterwards"] = self.runs.order_afterwards(self.settings, context, self.cleanups.pending.links)
         return order
 
     # -- the guard reports ---------------------------------------------------------------------------------------------
@@ -308,13 +308,13 @@ class HookScheduler:
         if self.life.is_holder or self.life.term > term:
             return None
         self.node_condition.assumed_term = max(self.node_condition.assumed_term, term)
-        if not self.cleanups.debts.all:
+        if not self.cleanups.pending.all:
             return None
         seq = self.runs.next_seq
         self.runs.next_seq += 1
         state = HookState.SKIPPED.value
         event = HookEvent(hook="", seq=seq, event="follower", term=term, state=state, reason=ASSUMED, owed=[])
-        self.cleanups.debts.observe(event)
+        self.cleanups.pending.observe(event)
         return event
 
     def change_variables(self, use: Callable[[], None]) -> None:
@@ -363,7 +363,7 @@ class HookScheduler:
         if orders := self._enter(before, now):
             return orders
         retry = self.role_hooks.take_last_retry(now)
-        return [] if retry is None else [self.runs.order(self.settings, "follower", retry, self.cleanups.debts.links)]
+        return [] if retry is None else [self.runs.order(self.settings, "follower", retry, self.cleanups.pending.links)]
 
     # -- the job changes -----------------------------------------------------------------------------------------------
 
@@ -375,20 +375,20 @@ class HookScheduler:
 
     def change_job(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Continue with the new job as at a start, with the cleanups that are pending; return its first orders."""
-        debts = self.cleanups.debts.all
+        pending = self.cleanups.pending.all
         old = self.settings
         new = self.retirement.successor
         assert new is not None and self.retirement.is_over, "the old job is not over"
         before = self.node_condition
         served_term = self.life.term
-        has_cleaned_up = self.role_hooks.has_tried_cleanup and not (self.role_hooks.cleanup_failure or debts)
+        has_cleaned_up = self.role_hooks.has_tried_cleanup and not (self.role_hooks.cleanup_failure or pending)
         rebooted_term = 0 if served_term else old.rebooted_term
-        new = replace(new, debts=debts, job_term=served_term or old.job_term, rebooted_term=rebooted_term)
+        new = replace(new, pending=pending, job_term=served_term or old.job_term, rebooted_term=rebooted_term)
         self._build(new, OrderedRuns(self.runs.next_seq))
         self.life.term = served_term  # So the new job needs a later term, with a lease of its own.
         self.node_condition.continue_after(before)
         self.life.advance(Observed(now_ms))
-        is_awaited = self.cleanups.debts.owed and new.cleanup.blocking
+        is_awaited = self.cleanups.pending.owed and new.cleanup.blocking
         orders: list[ScriptOrder] = [] if is_awaited else [{"kind": "forget"}]
         if has_cleaned_up and new.programs.get("follower") == old.programs.get("follower"):
             self.role_hooks.has_tried_cleanup = True

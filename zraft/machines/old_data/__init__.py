@@ -23,7 +23,7 @@ Elsewhere in `zraft`:
 * Classes of 0.9 to 0.12: `replica.upgrades.migration`, and `names`, `details` and `extras` of `raft.types.Schema`.
 * Encoded names of topics: `gateway.rest.topic_names`, and `_catalog_name` in `gateway.rest.catalog`.
 * Event files: `_after_success` and `_stops` in `admin.job.history`; `client.observe.endings`.
-* Debts without a job: `hooks.debts`.
+* Pending cleanups without a job: `hooks.pending_cleanups`.
 * Run directories: `_last_start` in `config.project_record`, the defaults of `config.job.job_record.JobRecord`, and the
   old comment in `cluster.run_directory`.
 * APScheduler's records of 0.12: `LastRun`, and the TTL in `load`, in `contrib.job_runs`.

@@ -153,7 +153,7 @@ class ScriptStatus(msgspec.Struct):
         found = [failed_hook_warning(event, how) for event, how in failures.items() if how]
         if scheduler.role_hooks.cleanup_failure and condition.to_repair:
             found.append(repair_warning(condition.to_repair))
-        if scheduler.cleanups.debts.lost:
+        if scheduler.cleanups.pending.lost:
             found.append(lost_hook_warning(self.raft.id))
         elif condition.is_changing_job and condition.to_repair:
             found.append(old_job_warning(self.raft.id))

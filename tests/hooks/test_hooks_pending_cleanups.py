@@ -11,8 +11,8 @@ import pytest
 from tests.hooks.scheduler_rig import cleaned, established, following, scheduler
 from zraft.config.job.definition import Mode
 from zraft.hooks.cleanup_settings import place_to_repair
-from zraft.hooks.debts import Debt, Debts
 from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.pending_cleanups import PendingCleanup, PendingCleanups
 from zraft.hooks.programs import Program
 from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, pinned, take_snapshot, without_gone
 from zraft.wire.event_types import HookEvent
@@ -53,10 +53,10 @@ class Node:
         return None
 
     def restart(self, programs=PAIR):
-        recorded = Debts(Debt())
+        recorded = PendingCleanups(PendingCleanup())
         for event in msgspec.json.decode(msgspec.json.encode(self.events), type=list[HookEvent]):
             recorded.observe(event)
-        self.hooks = scheduler(programs, debts=tuple(recorded.owed))
+        self.hooks = scheduler(programs, pending=tuple(recorded.owed))
 
     @property
     def condition(self):
@@ -83,7 +83,7 @@ def test_each_started_release_is_cleaned_up(seed):
             assert node.condition.owes_cleanup == bool(up)
 
 
-def test_debt_outlasts_the_events_of_its_run():
+def test_pending_cleanup_outlasts_the_events_of_its_run():
     node = Node()
     node.start(1)
     node.clean(code=1)
@@ -179,6 +179,6 @@ def test_leader_hook_that_is_no_service_leaves_one_only_once_it_has_exited(other
         cleaned(hooks)
     (order,) = hooks.observe_now(established(1))
     hooks.report_now(kind="started", seq=order["seq"], pid=1)
-    assert [each.is_lasting for each in hooks.cleanups.debts.owed] == [False]
+    assert [each.is_lasting for each in hooks.cleanups.pending.owed] == [False]
     hooks.ended(order["seq"])
-    assert [each.is_lasting for each in hooks.cleanups.debts.owed] == [True]
+    assert [each.is_lasting for each in hooks.cleanups.pending.owed] == [True]

@@ -1,15 +1,15 @@
 """Tracks pending cleanups: the runs of the leader hook that no follower hook or stop hook has undone yet. No I/O.
 
-The code calls a pending cleanup a *debt*. Each start of the leader hook adds one, and a cleanup that succeeds removes
-it. A new run usually takes over the debt of the last one, since it uses the same service. But after a deployment has
-switched a link such as ``current``, a hook that only starts a service may start a second one, from the new release.
-Then both debts remain, and each needs a cleanup in its own release, the newest first.
+Each start of the leader hook adds one, and a cleanup that succeeds removes it. A new run usually takes over that of the
+last run, since it uses the same service. But after a deployment has switched a link such as ``current``, a hook that
+only starts a service may start a second one, from the new release. Then both remain, and each runs in its own release,
+the newest first.
 
-The debts follow from the `hook` events, so the node's next process finds them by reading those again. Old events are
-deleted, and a cleanup may fail for days. So the events of a cleanup also carry the debts that remain, as ``owed``.
+They follow from the `hook` events, so the node's next process finds them by reading those again. Old events are
+deleted, and a cleanup may fail for days. So the events of a cleanup also carry those that remain, as ``owed``.
 
-A debt is *lost* if the node has restarted without the hook that undoes it. It then counts as a failed cleanup, until
-that hook is back, or the operator says that the service is down.
+A pending cleanup is *lost* if the node has restarted without its hook. It then counts as failed, until that hook is
+back, or the operator says that the service is down.
 """
 
 from collections.abc import Iterable
@@ -23,11 +23,11 @@ from zraft.wire.decoding import convert
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.script_exit import Result, result_of
 
-DEBTS_MAX = 16
-"""The debts must fit into an event. Beyond this number the oldest is dropped; the status has long warned of it."""
+PENDING_MAX = 16
+"""The list must fit into an event. Beyond this number the oldest is dropped; the status has long warned of it."""
 
 
-class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
+class PendingCleanup(msgspec.Struct, frozen=True, omit_defaults=True):
     """A pending cleanup: a run of the leader hook that has not been undone. The field names are stored in events."""
 
     job: int = 0
@@ -48,22 +48,22 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
     is_optional: bool = False
     """Whether the follower hook has ``on_failure: ignore``."""
 
-    def is_lost_for(self, new: Debt) -> bool:
-        """Return whether this debt needs a hook that the configuration of `new` no longer has."""
+    def is_lost_for(self, new: PendingCleanup) -> bool:
+        """Return whether this cleanup needs a hook that the configuration of `new` no longer has."""
         is_needed = self.event == "follower" or (self.event == "stop" and self.is_lasting)
         return is_needed and not self.is_optional and (not new.event or self.is_given_up_for(new))
 
-    def is_given_up_for(self, new: Debt) -> bool:
+    def is_given_up_for(self, new: PendingCleanup) -> bool:
         """Return whether both the leader hook and its cleanup hook have been replaced.
 
-        `new` is the debt that a run would create under the current configuration.
+        `new` is the cleanup that a run would need under the current configuration.
         """
         has_other_job = self.job not in (0, new.job)  # 0 is no checksum, so it shows no change.
         has_same_cleanup = self.event and self.cleanup == new.cleanup
         return has_other_job and not has_same_cleanup
 
-    def inherited_by(self, new: Debt) -> Debt:
-        """Return this debt with the checksums of `new`, which stands for the current configuration.
+    def inherited_by(self, new: PendingCleanup) -> PendingCleanup:
+        """Return this cleanup with the checksums of `new`, which stands for the current configuration.
 
         The links stay, also for a changed cleanup hook: in another release it could succeed, and miss the service.
         """
@@ -71,28 +71,30 @@ class Debt(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(new, is_lasting=is_lasting, links=self.links, has_failed=self.has_failed)
 
 
-class Debts:
-    """The debts of a node, which begins with those of its `earlier` processes. `new` is the debt of a new run.
+class PendingCleanups:
+    """The pending cleanups of a node, at first those of its `earlier` processes. `new` is that of a new run.
 
     With `ignores_failures`, a cleanup that has failed is not kept beyond the next run.
     """
 
-    def __init__(self, new: Debt, earlier: Iterable[Debt] = (), *, ignores_failures: bool = False) -> None:
+    def __init__(
+        self, new: PendingCleanup, earlier: Iterable[PendingCleanup] = (), *, ignores_failures: bool = False
+    ) -> None:
         self.new = new
         self._ignores_failures = ignores_failures
         self._recorded = [*earlier]
-        """The debts as the last event with ``owed`` has them."""
+        """The list as the last event with ``owed`` has them."""
         self.lost = [each for each in self._recorded if each.is_lost_for(new)]
-        """The debts that no present hook can undo."""
+        """The cleanups that no present hook can run."""
         kept = (each for each in self._recorded if not (each.is_lost_for(new) or each.is_given_up_for(new)))
         self.owed = [each.inherited_by(new) for each in kept]
-        """The other debts, the oldest first."""
+        """The others, the oldest first."""
         self._cleanup_links = ""
         """The links that the last cleanup has followed."""
 
     @property
-    def all(self) -> tuple[Debt, ...]:
-        """The lost and the owed debts."""
+    def all(self) -> tuple[PendingCleanup, ...]:
+        """The lost and the owed cleanups."""
         return (*self.lost, *self.owed)
 
     @property
@@ -103,7 +105,7 @@ class Debts:
     def observe(self, event: HookEvent) -> None:
         """Handle a `hook` event, whether it is new or recorded."""
         if event.owed is not None:  # The event has the whole list, as `for_record` has stored it.
-            self.owed = convert(event.owed, list[Debt])
+            self.owed = convert(event.owed, list[PendingCleanup])
             self.lost = []
         elif event.event == "leader":
             has_ended = event.state in (HookState.ENDED, HookState.KILLED)
@@ -123,7 +125,7 @@ class Debts:
             self.owed[-1] = replace(self.owed[-1], is_lasting=True)
 
     def for_record(self, event: HookEvent) -> HookEvent:
-        """Return an event with the current debts in ``owed``, if it must record them. Call `observe` first."""
+        """Return an event with the pending cleanups in ``owed``, if it must record them. Call `observe` first."""
         is_of_run = event.event == "leader" and event.state in (HookState.STARTED, HookState.ENDED)
         is_of_cleanup = event.event in CLEANUP_EVENTS and event.is_over
         if not (is_of_run or is_of_cleanup):
@@ -134,24 +136,24 @@ class Debts:
         return replace(event, owed=msgspec.to_builtins(self._recorded))
 
     def _begin(self, links: str) -> None:
-        """Add the debt of a new run. It replaces the earlier ones, except for services started from other releases."""
+        """Add a new run's cleanup. It replaces the earlier ones, except for services started from other releases."""
         of_other_releases = [each for each in self.owed if each.is_lasting and is_switched(each.links, links)]
         if self._ignores_failures:
             of_other_releases = [each for each in of_other_releases if not each.has_failed]
         is_lasting = self.new.is_lasting or any(each.is_lasting for each in self.owed)
-        debt = replace(self.new, is_lasting=is_lasting, links=links)
-        self.owed = [*of_other_releases, debt][-DEBTS_MAX:]
+        cleanup = replace(self.new, is_lasting=is_lasting, links=links)
+        self.owed = [*of_other_releases, cleanup][-PENDING_MAX:]
         self.lost = []
         self._cleanup_links = ""
 
     def _cleanup_ended(self, event: str, *, has_succeeded: bool) -> None:
-        """Remove the newest debt if the cleanup has succeeded in its release; mark the debt if the cleanup failed."""
+        """Remove the newest pending cleanup if its hook has succeeded in its release; mark it if the hook failed."""
         if not self.owed:
             return
-        debt = self.owed[-1]
-        if debt.is_lasting and event not in ("stop", debt.event):
+        cleanup = self.owed[-1]
+        if cleanup.is_lasting and event not in ("stop", cleanup.event):
             return  # The bundled follower hook stops nothing.
         if not has_succeeded:
-            self.owed[-1] = replace(debt, has_failed=True)
-        elif not is_switched(debt.links, self._cleanup_links):
+            self.owed[-1] = replace(cleanup, has_failed=True)
+        elif not is_switched(cleanup.links, self._cleanup_links):
             self.owed.pop()
