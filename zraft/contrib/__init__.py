@@ -11,3 +11,5 @@ They share two modules: `rounds` decides when a failing scheduler hands over, an
 lazy from zraft.contrib.apscheduler import run_as_singleton as run_as_singleton
 lazy from zraft.contrib.celery import Scheduler as Scheduler
 lazy from zraft.contrib.limits import ZraftStorage as ZraftStorage
+
+__all__: list[str] = []  # ``import *`` would need all the frameworks.
