@@ -5,10 +5,11 @@ import os
 import re
 import signal
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
+import zmq
 from hypothesis import Phase, settings
 
 from tests.support import node_logs, short_commands
@@ -49,6 +50,23 @@ def pytest_configure(config: pytest.Config) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         signal.signal(signal.SIGHUP, lambda *_: None)  # pytest outlives its terminal; no program inherits a handler.
+
+
+@pytest.fixture(autouse=True, scope="session")
+def leaked_sockets_are_closed() -> Iterator[None]:
+    """Close a collected socket although its warning is an error. pyzmq would not, and its context could never end."""
+    finalize = zmq.Socket.__del__
+
+    def finalize_and_close(socket: zmq.Socket[bytes]) -> None:
+        try:
+            finalize(socket)
+        except ResourceWarning:
+            socket.close()
+            raise
+
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(zmq.Socket, "__del__", finalize_and_close)
+        yield
 
 
 @pytest.hookimpl(wrapper=True)

@@ -86,7 +86,8 @@ class KeyedCluster:
     def channel(self, keyring: Keyring | None, node: str | None = None) -> Channel:
         """Return a connection to a node, by default to the leader."""
         connector = self._ending.enter_context(closing(Connector("test", self.config.cluster_id, keyring)))
-        return Channel(connector, self.config.node(node or self.leader).client, queues=True)
+        channel = Channel(connector, self.config.node(node or self.leader).client, queues=True)
+        return self._ending.enter_context(closing(channel))
 
 
 def call(channel: Channel, request: Any, batch: bytes | None = None) -> Reply:

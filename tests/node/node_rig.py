@@ -12,6 +12,7 @@ import msgspec
 import zmq
 
 from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.contexts import KeepingContext
 from tests.support.ports import free_port
 from tests.support.sandbox import ZRAFT, clean_environment, kill_all, processes_of
 from zraft import config
@@ -83,7 +84,7 @@ class NodeRig:
         self.write()
         self.nodes: dict[str, NodeProcess] = {}
         self._all: list[NodeProcess] = []
-        self.context = zmq.Context()
+        self.context = KeepingContext()
         self._requests = count(1)
         self._clients: dict[str, zmq.Socket[bytes]] = {}
 
