@@ -43,9 +43,9 @@ def test_pane_has_four_lines_beside_a_long_list_and_grows():
 def test_pane_follows_the_log_while_the_user_has_no_script():
     shown = app([logged(1, "hello"), printed(2, "bundled", is_bundled=True)])
     assert below(lines(shown), "NODE LOGS") == ["00:00:00.001  n1  INFO hello"]
-    shown.take([other(3, "status", has_job=True)])
+    shown.take([other(3, "status", has_script=True)])
     assert below(lines(shown)) == ["no recent lines"]
-    shown.take([other(4, "status", has_job=False)])
+    shown.take([other(4, "status", has_script=False)])
     assert below(lines(shown), "NODE LOGS")
 
 
