@@ -33,6 +33,10 @@ def after_skippable_frame(data: bytes) -> bytes:
     return b"\x50\x2a\x4d\x18\x04\0\0\0" + len(packed).to_bytes(4, "little") + packed
 
 
+def after_last_kind_of_skippable_frame(data: bytes) -> bytes:
+    return b"\x5f" + after_skippable_frame(data)[1:]
+
+
 def with_long_window(data: bytes) -> bytes:
     """Compress as ``zstd --long=28`` does in a pipe, where it does not know the size."""
     compressor = zstd.ZstdCompressor(options={zstd.CompressionParameter.window_log: 28})
@@ -40,7 +44,16 @@ def with_long_window(data: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(
-    "pack", [bytes, gzip.compress, zstd.compress, in_several_frames, after_skippable_frame, with_long_window]
+    "pack",
+    [
+        bytes,
+        gzip.compress,
+        zstd.compress,
+        in_several_frames,
+        after_skippable_frame,
+        after_last_kind_of_skippable_frame,
+        with_long_window,
+    ],
 )
 def test_backup_has_the_same_content_in_each_format(tmp_path: Path, pack: Callable[[bytes], bytes]) -> None:
     (file := tmp_path / "backup").write_bytes(pack(BACKUP))
