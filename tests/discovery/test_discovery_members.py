@@ -59,7 +59,8 @@ def fetched(url):
         with _DIRECT.open(url, timeout=20) as answer:
             return answer.read().decode()
     except urllib.error.HTTPError as error:
-        return error.read().decode()
+        with error:
+            return error.read().decode()
 
 
 class Followers:

@@ -168,7 +168,8 @@ def test_gateway_goes_as_far_as_its_key(cluster: KeyedCluster) -> None:
             with urllib.request.urlopen(f"http://{place}{path}", timeout=PATIENCE_S) as answer:
                 return answer.status
         except urllib.error.HTTPError as error:
-            return error.code
+            with error:
+                return error.code
         except urllib.error.URLError:
             return 0
 

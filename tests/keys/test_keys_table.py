@@ -227,5 +227,7 @@ def test_events_are_for_monitors_and_the_port_of_peers_is_for_the_secret(cluster
             (event, _), *_ = eventually("the handshake ends", lambda: list(sockets.reports(outcomes)))  # noqa: B023
             accepted[port] |= {who} if event == zmq.EVENT_HANDSHAKE_SUCCEEDED else set()
             socket.disable_monitor()
+            outcomes.close()
+            socket.close()
         factory.close(0)
     assert accepted == {"events": MONITOR | {"secret"}, "peer": {"secret"}}

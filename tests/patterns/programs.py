@@ -46,7 +46,8 @@ def get(url):
         with urlopen(url, timeout=PATIENCE_S) as answer:
             return answer.status, answer.read().decode(), answer.headers
     except HTTPError as error:
-        return error.code, "", error.headers
+        with error:
+            return error.code, "", error.headers
 
 
 def works_in_one_process_and_moves(programs, client, word):

@@ -154,9 +154,11 @@ def test_night_goes_as_the_manual_tells_it(here: Host, ending: str, value: bytes
 def fetched(url: str) -> str:
     with suppress(OSError):
         try:
-            return urllib.request.urlopen(url, timeout=20).read().decode()
+            with urllib.request.urlopen(url, timeout=20) as answer:
+                return answer.read().decode()
         except urllib.error.HTTPError as error:
-            return f"{error.code} {error.read().decode()}"
+            with error:
+                return f"{error.code} {error.read().decode()}"
     return ""
 
 
