@@ -132,7 +132,7 @@ def test_tokens_are_forgotten_at_their_end(state: State) -> None:
     assert state.names() == ["a", "all", "b", "late", "twin"] and state.machines.keys.next_end_ms == 130
 
 
-def test_recovery_keeps_keys_and_forgets_tokens(state: State) -> None:
+def test_leap_keeps_keys_and_forgets_tokens(state: State) -> None:
     state.add("token", JOIN, lasts_ms=10)
     state.machines.leap(EntryId(9, 999), Membership(("n1",)), keeps_sessions=True)
     assert state.names() == ["a", "all", "b", "twin"]

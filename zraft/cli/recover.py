@@ -8,12 +8,14 @@ import json
 import os
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import typer
 
+from zraft.admin.key_file import described
+from zraft.cli.common.dropped_keys import print_renewals, renewals_as_json
 from zraft.cluster import recovery
 from zraft.cluster.other_sides import refuse_if_served
 from zraft.cluster.recovery import Plan, Recovered, Survivor
@@ -21,6 +23,7 @@ from zraft.cluster.run_directory import lock_files, naming_options
 from zraft.config import Config
 from zraft.config.endpoints import is_private
 from zraft.errors import ConfigError
+from zraft.machines.keys.commands import Key
 from zraft.named_files import standard_input
 from zraft.raft.types import NodeId
 from zraft.storage import failures
@@ -31,11 +34,19 @@ _QUIET_S = 1.0
 
 
 @failures.advice_for_command(has_quorum=False)
-def recover(config: Config, *, node: NodeId | None, typed: str | None, dry_run: bool, as_json: bool) -> None:
+def recover(
+    config: Config,
+    *,
+    node: NodeId | None,
+    typed: str | None,
+    dry_run: bool,
+    as_json: bool,
+    kept_keys: Collection[str] = (),
+) -> None:
     """Run ``zraft cluster recover`` with the log of `node`, or with the most up-to-date log.
 
     `typed` is the cluster's id as confirmation; None asks for it. An interrupted recovery is finished instead, and
-    prints text even with `as_json`.
+    prints text even with `as_json`. `kept_keys` names the client keys that are not dropped.
 
     Raises
     ------
@@ -48,13 +59,16 @@ def recover(config: Config, *, node: NodeId | None, typed: str | None, dry_run: 
         raise ConfigError(f"{config.path}: this cluster is running; stop it first: zraft cluster down")
     if interrupted := recovery.interrupted(config):
         _ask_others(config, [])
-        _finish(config, interrupted, dry_run=dry_run)
+        _finish(config, interrupted, kept_keys, dry_run=dry_run)
         return
     with _survivors(config) as survivors:
         warnings = _ask_others(config, survivors)
         plan = recovery.plan(config, survivors, node)
+        dropped_keys = recovery.keys_to_drop(config, plan.chosen, kept_keys)
         if not as_json:
             _print_plan(plan, survivors)
+        if dropped_keys:
+            print(_about_keys(dropped_keys), file=sys.stderr if as_json else sys.stdout)
         warnings += [recovery.clock_warning(plan.chosen.term), recovery.power_off_warning(config, plan)]
         for warning in filter(None, warnings):
             print(f"zraft: warning: {warning}", file=sys.stderr)
@@ -63,11 +77,15 @@ def recover(config: Config, *, node: NodeId | None, typed: str | None, dry_run: 
             _confirm(config, typed)
             if typed is None:
                 _ask_others(config, survivors)  # Hosts may have booted while the operator was reading.
-            done = recovery.recover(config, plan, dict(os.environ))
+            done = recovery.recover(config, plan, dict(os.environ), kept_keys)
     if as_json:
-        print(json.dumps(_as_keys(config, plan, survivors, done), indent=2))
+        document = _as_keys(config, plan, survivors, done) | {"dropped_keys": renewals_as_json(config, dropped_keys)}
+        print(json.dumps(document, indent=2))
     elif done is not None:
         _print_recovered(config, plan, done)
+        if dropped_keys:
+            print("after the start, renew the dropped client keys that are in use:")
+            print_renewals(config, dropped_keys)
 
 
 def _ask_others(config: Config, survivors: list[Survivor]) -> list[str]:
@@ -75,14 +93,19 @@ def _ask_others(config: Config, survivors: list[Survivor]) -> list[str]:
     return refuse_if_served(config, recovery.known_hosts(config, survivors))
 
 
-def _finish(config: Config, nodes: list[NodeId], *, dry_run: bool) -> None:
-    """Complete a recovery that was interrupted at its last step."""
+def _finish(config: Config, nodes: list[NodeId], kept_keys: Collection[str], *, dry_run: bool) -> None:
+    """Complete a recovery that was interrupted at its last step. It has dropped the client keys already."""
+    if kept_keys:  # Refuse to go on if one of them is gone.
+        for node in nodes:
+            recovery.keys_to_drop(config, recovery.read_interrupted(config, node), kept_keys)
     names = ", ".join(nodes)
     if dry_run:
         print(f"the recovery of {names} was interrupted at its last step; without --dry-run this command finishes it")
         return
     recovery.finish(config, nodes)
     print(f"finished the recovery of {names}, which was interrupted; start it with: {_start_command(config)}")
+    if config.security.secret_file is not None:
+        print("then renew each client key that it has dropped: zraft key create NAME --role ROLE --keep --replace")
 
 
 @contextmanager
@@ -116,6 +139,11 @@ def _print_plan(plan: Plan, survivors: list[Survivor]) -> None:
             )
     for line in recovery.losses(plan):
         print(line)
+
+
+def _about_keys(dropped_keys: list[Key]) -> str:
+    heading = "lost: these client keys, since they may have been revoked; to keep one, add --keep-key NAME"
+    return "\n".join([heading, *(f"  {described(key)}" for key in dropped_keys)])
 
 
 def _confirm(config: Config, typed: str | None) -> None:

@@ -22,9 +22,9 @@ import typer
 
 from zraft import named_files
 from zraft.admin.backup import fetch_state
-from zraft.admin.key_file import described, renewal_command
 from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common import durations
+from zraft.cli.common.dropped_keys import print_renewals, renewals_as_json
 from zraft.cli.common.options import AsJson, ConfigFile, Machines
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import config_here, find_config, load_config, suggesting_stale, unanswered
@@ -316,9 +316,7 @@ def _print_dropped(config: Config, dropped_keys: list[Key]) -> None:
         return
     when = "once the cluster has a secret" if config.security.secret_file is None else "after the start"
     print(f"dropped all client keys, since some may be revoked by now; {when}, renew those that are in use:")
-    for key in dropped_keys:
-        print(f"  {described(key)}")
-        print(f"    {renewal_command(key, config) or 'its prefix has a zero byte, so use Client.keys.add in Python'}")
+    print_renewals(config, dropped_keys)
     if config.security.secret_file is None:
         print_note("the new cluster has no secret, so it asks for no keys; to give it one, see zraft help security")
 
@@ -329,15 +327,7 @@ def _print_restored(config: Config, snapshot: Snapshot, place: Path, dropped_key
         "index": snapshot.last.index,
         "term": snapshot.last.term,
         "directories": {node.id: str(place.absolute() / node.id) for node in config.nodes},
-        "dropped_keys": [
-            {
-                "name": key.name,
-                "role": key.role,
-                "prefix": kv.printable(key.prefix) or None,
-                "command": renewal_command(key, config),
-            }
-            for key in dropped_keys
-        ],
+        "dropped_keys": renewals_as_json(config, dropped_keys),
     }
     print(json.dumps(keys, indent=2))
 

@@ -19,6 +19,9 @@ sessions are ended. A recovered cluster keeps its id, and clients repeat open re
 are kept, so that a command that the survivor has applied is answered and not applied again. Without the leap of the
 index, the number of a session that was registered in a lost entry could be given to another client.
 
+**Client keys are dropped**, since the revocation of one may be among the lost entries. A recovery keeps those that the
+operator names.
+
 **A recovery begins a new generation** of the cluster, whose nodes refuse to work with those of the old one. That is
 needed because members that were believed lost may come back; see
 `zraft.replica.membership.generations`. The survivor also gets a new disk_id, and has no members but itself. The nodes
@@ -38,7 +41,7 @@ cluster of its own.
 import os
 import secrets
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import ExitStack
 from itertools import combinations
 from pathlib import Path
@@ -273,7 +276,7 @@ def known_hosts(config: Config, survivors: Iterable[Survivor]) -> list[MemberHos
     hosts: list[MemberHost] = []
     for survivor in survivors:
         membership = survivor.membership or Membership(())
-        # The members of earlier generations, and of other generations that this node has seen with a leader.
+        # The members of earlier generations, and of the other generations and foundings that this node has met.
         hosts += [*survivor.mark.former, *survivor.mark.rival_hosts]
         disk_ids = dict.fromkeys(membership.members, "") | membership.disk_ids  # Empty where none is registered.
         for node, disk_id in disk_ids.items():
@@ -496,13 +499,20 @@ def power_off_warning(config: Config, plan: Plan) -> str:
     )
 
 
-def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovered:
-    """Carry out a recovery `plan`, whose directories are locked.
+def keys_to_drop(config: Config, survivor: Survivor, kept_keys: Collection[str]) -> list[Key]:
+    """Return the client keys that a recovery from this log drops; raise `InvalidRequest` if it lacks a kept one."""
+    return read_state(config, survivor).keys.drop_all(but=kept_keys)
+
+
+def recover(config: Config, plan: Plan, environment: dict[str, str], kept_keys: Collection[str] = ()) -> Recovered:
+    """Carry out a recovery `plan`, whose directories are locked. Of the client keys, only `kept_keys` remain.
 
     Afterwards the configuration file names only the survivor.
 
     Raises
     ------
+    InvalidRequest
+        One of `kept_keys` is unknown; nothing was changed.
     ConfigError
         The list of nodes cannot be changed; nothing was changed.
     StorageError
@@ -510,6 +520,7 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
     """
     chosen = plan.chosen
     machines = read_state(config, chosen)
+    machines.keys.drop_all(but=kept_keys)
     survivors = (chosen, *plan.others)
     used_numbers: list[int] = []
     for each in survivors:
@@ -567,6 +578,13 @@ def interrupted(config: Config) -> list[NodeId]:
     """
     places = {node.id: config.data_directory(node.id) for node in config.nodes}
     return [node for node, place in places.items() if len(places) == 1 and _is_complete(place) and _is_blank(place)]
+
+
+def read_interrupted(config: Config, node: NodeId) -> Survivor:
+    """Read the new data directory of a node that `interrupted` has returned."""
+    draft = data_directory.unfinished_path(config.data_directory(node), RECOVERING)
+    with failures.as_storage_error("read", str(draft)):
+        return read_survivor(OsFileSystem(draft, writable=False), draft, config.cluster_id, node, lambda _: None)
 
 
 def finish(config: Config, nodes: Iterable[NodeId]) -> None:

@@ -1,6 +1,6 @@
 """The state machine ``zraft/keys``: the public keys of clients, and the role of each."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
@@ -90,10 +90,17 @@ class Keys:
         """Forget all tokens: each is worth the secret, and its revocation may be among the entries that were lost."""
         self._keep([key for key in self.by_public.values() if key.role != JOIN])
 
-    def drop_all(self) -> list[Key]:
-        """Forget all keys and tokens; return the keys, in the order of their names."""
-        dropped = [key for _, key in sorted(self._by_name.items()) if key.role != JOIN]
-        self._keep([])
+    def drop_all(self, *, but: Collection[str] = ()) -> list[Key]:
+        """Forget all tokens, and all keys `but` those with these names; return the forgotten keys, sorted by name.
+
+        Raises `InvalidRequest`, and forgets nothing, if no key has one of the names.
+        """
+        keys = {name: key for name, key in sorted(self._by_name.items()) if key.role != JOIN}
+        if unknown := [name for name in but if name not in keys]:
+            known = f"the keys are {', '.join(keys)}" if keys else "there are no keys"
+            raise InvalidRequest(f"cannot keep the client key {unknown[0]!r}, since there is no such key; {known}")
+        dropped = [key for name, key in keys.items() if name not in but]
+        self._keep([key for key in self.by_public.values() if key.name in but])
         return dropped
 
     def snapshot(self) -> Iterator[bytes]:
