@@ -163,7 +163,8 @@ spec:
         - name: gateway
           image: zraft
           imagePullPolicy: IfNotPresent
-          command: [zraft, gateway, --config, /etc/zraft/gateway/key.yaml, --wait, --listen, "0.0.0.0:2379"]
+          # All accounts of a host that runs kubectl port-forward can open the page, so it hides the job's output.
+          command: [zraft, gateway, --config, /etc/zraft/gateway/key.yaml, --wait, --listen, "0.0.0.0:2379", --hide-output]
           args: [--advertise, "http://zraft-gateway.$(NAMESPACE).svc:2379"]
           env:
             - name: NAMESPACE

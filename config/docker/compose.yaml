@@ -75,10 +75,10 @@ services:
   gateway:
     <<: *image
     # A connection through the published port has no account, so this needs --insecure. All accounts of this host, and all
-    # containers on this network, can do what its key allows, and see the job's output. The port is closed to other hosts.
+    # containers on this network, can do what its key allows, so it hides the job's output. The port is closed to other hosts.
     # Each role has its own file: also without a leader, the gateway never has more than GATEWAY_ROLE.
     command:
-      [zraft, gateway, --config, "/etc/zraft/gateway/${GATEWAY_ROLE:-key}.yaml", --wait, --listen, "0.0.0.0:2379", --insecure]
+      [zraft, gateway, --config, "/etc/zraft/gateway/${GATEWAY_ROLE:-key}.yaml", --wait, --listen, "0.0.0.0:2379", --insecure, --hide-output]
     # It answers only requests for its own names.
     hostname: gateway
     volumes:

@@ -55,6 +55,12 @@ def test_compose_accepts_the_file():
         assert Path(each["build"]["context"], each["build"]["dockerfile"]).samefile(DOCKER / "Dockerfile")
 
 
+def test_gateways_hide_the_output_of_the_job():
+    (deployment,) = (each for each in MANIFEST if each["kind"] == "Deployment")
+    for gateway in (SERVICES["gateway"], *deployment["spec"]["template"]["spec"]["containers"]):
+        assert "--hide-output" in gateway["command"]
+
+
 def test_gateway_has_not_the_secret():
     assert mounts("gateway").keys().isdisjoint(mounts("node"))
 

@@ -68,6 +68,9 @@ def gateway(
     ] = False,
     http_account: HttpAccounts = None,
     insecure: Insecure = False,
+    hide_output: Annotated[
+        bool, typer.Option("--hide-output", help="Show no client what the job, the hooks and the health check print.")
+    ] = False,
     wait: Annotated[
         bool, typer.Option("--wait", help="Listen at once, and say for what it waits: --config, or the cluster.")
     ] = False,
@@ -95,6 +98,7 @@ def gateway(
     host, port = address or (from_environment.host or "127.0.0.1", from_environment.port or PORT)
     given = {"--config": config_file, "--listen": listen, "--advertise": advertise, "--node": node}
     given |= {"--cert": cert, "--key": key}
+    switches = {"--wait": wait, "--hide-output": hide_output}
     settings = Settings(
         host,
         port,
@@ -105,9 +109,10 @@ def gateway(
         client_ca,
         users,
         insecure=insecure,
+        hides_output=hide_output,
         variables=from_environment,
         accounts=accounts.checked(http_account),
-        command=_own_command(given, wait=wait) if supervised is None else _supervisor_command(config_file),
+        command=_own_command(given, switches) if supervised is None else _supervisor_command(config_file),
     )
     access.check_protection(settings)  # Before any waiting.
     if settings.checks_accounts and not is_loopback(host):
@@ -128,10 +133,10 @@ def gateway(
     raise typer.Exit(server.run(config, settings, lambda url: print(f"{SERVING}{url}", flush=True), listener))
 
 
-def _own_command(options: Mapping[str, object], *, wait: bool) -> str:
-    """Return the command line of a gateway with those of these options that have a value."""
+def _own_command(options: Mapping[str, object], switches: Mapping[str, bool]) -> str:
+    """Return the command line of a gateway with the options that have a value, and the switches that are on."""
     words = [word for flag, value in options.items() if value is not None for word in (flag, str(value))]
-    return shlex.join(["zraft", "gateway", *words, *(["--wait"] if wait else [])])
+    return shlex.join(["zraft", "gateway", *words, *(flag for flag, is_on in switches.items() if is_on)])
 
 
 def _supervisor_command(config_file: Path | None) -> str:

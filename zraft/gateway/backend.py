@@ -21,6 +21,7 @@ from zraft.config import Config
 from zraft.errors import Unavailable
 from zraft.gateway.shared import Shared
 from zraft.raft.types import NodeId
+from zraft.wire.hook_output import status_without_output
 from zraft.wire.requests import Status
 from zraft.wire.sides import leading, rival_sides
 
@@ -36,13 +37,17 @@ Statuses = dict[NodeId, Status | None]
 class Backend:
     """Sends the gateway's requests to the cluster, each with a timeout of `timeout_s`.
 
-    `node` is the node for which the gateway speaks; None for the leader.
+    `node` is the node for which the gateway speaks; None for the leader. With `hides_output`, the statuses lack what
+    the hooks have printed.
     """
 
-    def __init__(self, config: Config, node: NodeId | None = None, timeout_s: float = 5.0) -> None:
+    def __init__(
+        self, config: Config, node: NodeId | None = None, timeout_s: float = 5.0, *, hides_output: bool = False
+    ) -> None:
         self.config = config
         """The configuration, with nodes that joined later as soon as they are known."""
         self.node = node
+        self._hides_output = hides_output
         self.client = Client(config, timeout_s=timeout_s)
         """Only its ``submit_*`` methods may be called in a coroutine; the others block, so they belong into `run`."""
         self.store = AsyncClient(config, timeout_s=timeout_s)
@@ -109,7 +114,13 @@ class Backend:
             answers = {name: status for name, status in answers.items() if name in leader.members}
         nodes = tuple(node for node in latest_config.nodes if node.id in answers or node.id == self.node)
         self.config = msgspec.structs.replace(latest_config, nodes=nodes)
-        return answers
+        return self._shown(answers)
+
+    def _shown(self, answers: Statuses) -> Statuses:
+        """Return the statuses as clients may see them."""
+        if not self._hides_output:
+            return answers
+        return {name: None if each is None else status_without_output(each) for name, each in answers.items()}
 
     async def own_status(self, *, is_fresh: bool = False) -> Status:
         """Return the status of the node for which the gateway speaks; `is_fresh` bypasses the cache.
@@ -133,4 +144,4 @@ class Backend:
 
     async def _ask_own(self) -> Status | None:
         assert self.node is not None, "it speaks for the leader"
-        return (await self.run(ask_statuses, self.config, [self.node]))[self.node]
+        return self._shown(await self.run(ask_statuses, self.config, [self.node]))[self.node]

@@ -162,7 +162,7 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None], listen
     listener = listener or listen(settings)
     _set_up_log()
     raise_file_limit()
-    backend = Backend(config, settings.node, settings.timeout_s)
+    backend = Backend(config, settings.node, settings.timeout_s, hides_output=settings.hides_output)
     logins = credentials.logins
     budget = Budget()
     app, api = create_app(settings, backend, credentials), Api(backend, settings, logins, budget)

@@ -32,6 +32,8 @@ class Settings(msgspec.Struct, frozen=True):
     """File with the names, rights and hashed passwords of users; see `users`."""
     insecure: bool = False
     """Whether the gateway may do without TLS beyond loopback. Without users, it then trusts all who can reach it."""
+    hides_output: bool = False
+    """Whether no client sees what the job, the hooks and the health check print."""
     timeout_s: float = 5.0
     """How long the cluster may take for each request."""
     variables: ApiVariables = ApiVariables()

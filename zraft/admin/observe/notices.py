@@ -17,6 +17,7 @@ from zraft.discovery.hostnames import Hosts, hosts_of
 from zraft.job.state.job_state import Cause, JobState, Phase, job_state
 from zraft.job.state.standbys import troubles_of
 from zraft.raft.types import NodeId, Term
+from zraft.wire.hook_output import status_without_output
 from zraft.wire.requests import Status
 
 SETTLE_MS = 2_000
@@ -114,9 +115,8 @@ def _faulty(verdict: Verdict, job: JobState, stage: Stage) -> Faulty:
 
 
 def _without_output(status: Status) -> Status:
-    """Return a status without the texts that can quote a hook. Its field `script` is the node's last run of the job."""
-    run = None if status.script is None else replace(status.script, output="")
-    return replace(status, script=run, follower_output="", warnings=[])
+    """Return a status without the texts that can quote a hook or the data of a state machine."""
+    return replace(status_without_output(status), warnings=[])
 
 
 def _without_reason(process: ProcessState) -> ProcessState:

@@ -195,8 +195,15 @@ class Watcher:
     """
 
     def __init__(
-        self, config: Config, has_audience: Callable[[], bool], send: Send, end_pages: Callable[[], None]
+        self,
+        config: Config,
+        has_audience: Callable[[], bool],
+        send: Send,
+        end_pages: Callable[[], None],
+        *,
+        hides_output: bool = False,
     ) -> None:
+        self._hides_output = hides_output
         self.config = config
         """The configuration of the cluster that is followed."""
         self._end_pages = end_pages
@@ -253,7 +260,7 @@ class Watcher:
         3. If an event is urgent, make the next scene due earlier.
         4. If the scene is due, send it. The first one waits until all nodes are heard, or for `SETTLE_MS`.
         """
-        picture = Picture(self.config)
+        picture = Picture(self.config, hides_output=self._hides_output)
         due_ms = 0.0
         sent_ms = 0.0
         with (
@@ -300,10 +307,12 @@ def _warn(line: str) -> None:
 class Live:
     """The open pages of an application, and the thread that follows the cluster for them."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, *, hides_output: bool) -> None:
         self._loop = asyncio.get_running_loop()
         self.pages = Pages()
-        self.watcher = Watcher(config, lambda: not self.pages.is_empty, self._hand_over, self._end_pages)
+        self.watcher = Watcher(
+            config, lambda: not self.pages.is_empty, self._hand_over, self._end_pages, hides_output=hides_output
+        )
 
     def _hand_over(self, parts: Mapping[str, bytes], moves: list[dict[str, Any]]) -> None:
         """Have the event loop send a scene."""
@@ -317,7 +326,7 @@ class Live:
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     """Provide the pages while the application runs."""
-    live = app.state.live = Live(app.state.backend.config)
+    live = app.state.live = Live(app.state.backend.config, hides_output=app.state.settings.hides_output)
     logins = app.state.logins
     # When the users file changes, end the pages of the users who have changed.
     logins.on_change.append(lambda: live.pages.end(lambda user: logins.present(user) == user))

@@ -45,6 +45,7 @@ from zraft.wire.event_types import (
     VoteEvent,
 )
 from zraft.wire.events import Event
+from zraft.wire.hook_output import event_without_output
 from zraft.wire.requests import Status
 from zraft.wire.script_lease import RunState
 
@@ -85,9 +86,13 @@ def refused_parts(config: Config, why: str) -> dict[str, bytes]:
 
 
 class Picture:
-    """Collects events, and returns what the page shows of them."""
+    """Collects events, and returns what the page shows of them.
 
-    def __init__(self, config: Config) -> None:
+    With `hides_output`, it takes in nothing that a hook has printed, so that no part of the page can quote that.
+    """
+
+    def __init__(self, config: Config, *, hides_output: bool = False) -> None:
+        self._hides_output = hides_output
         self._config = config
         self._model = MonitorModel([node.id for node in config.nodes])
         self._heard: set[NodeId] = set()
@@ -113,7 +118,7 @@ class Picture:
 
     def add(self, arrival: Arrival) -> None:
         """Take in an event."""
-        event = arrival.event
+        event = self._shown(arrival.event)
         if event.node.strip("-"):  # An event about the whole cluster has "-", or nothing, in place of a node.
             self._model.add_node(event.node)
         body = feed_body(event)
@@ -134,9 +139,12 @@ class Picture:
     def add_job(self, answer: NodeJob) -> None:
         """Take in what a node has said of its job. After its first answer, all its lines come as events."""
         if answer.node not in self._scripts:
-            for event, body in decoded(answer.events):
+            for event, body in decoded(map(self._shown, answer.events)):
                 self._run.add(event, body)
         self._scripts[answer.node] = answer.script
+
+    def _shown(self, event: Event) -> Event:
+        return event_without_output(event) if self._hides_output else event
 
     def take_moves(self) -> list[dict[str, Any]]:
         """Return the messages that have travelled since the last call, each kind once for each link."""
@@ -203,6 +211,8 @@ class Picture:
             lines = [*lines, Line(None, output)][-OUTPUT_MAX:]
         job = _present_job(scene.nodes)
         has_job = not _lacks_job(job, scene.nodes)
+        if has_job and self._hides_output:
+            lines = [Line(None, "This gateway hides the job's output. Run: zraft job logs")]
         # If the job has no node, show the command of the first node that was asked.
         script = self._scripts.get(node or min(self._scripts, default=""))
         shown_script = script or Script(Arguments(self._run.file))

@@ -25,6 +25,7 @@ from zraft.wire.fitness import (
     repair_warning,
     why_not_fit,
 )
+from zraft.wire.hook_output import CHECK_PRINTED
 from zraft.wire.power_off import UNKILLABLE, HolderState, PowerOffView
 from zraft.wire.script_lease import LeaseView
 
@@ -170,7 +171,7 @@ class ScriptStatus(msgspec.Struct):
         if condition.check_failure and is_fault:
             found.append(f"its health check fails: {condition.check_failure}")
         if is_fault and (line := check_output):
-            found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
+            found.append(Confidential(f"{CHECK_PRINTED}: {line}", f"{CHECK_PRINTED} a line"))
         found += [
             scheduler.leader_hook.leftovers.warning,
             scheduler.role_hooks.following.warning,
