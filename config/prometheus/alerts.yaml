@@ -27,7 +27,7 @@ groups:
         expr: max by (job) (zraft_split_brain) == 1
         labels: {severity: critical}
         annotations:
-          summary: "SPLIT BRAIN: two generations of the cluster serve after a recovery. zraft status has the steps that keep one."
+          summary: "SPLIT BRAIN: two clusters with one id serve. zraft status has the steps that keep one."
 
       - alert: ZraftNodeStaysOut
         expr: zraft_stays_out == 1

@@ -401,7 +401,7 @@ def test_second_bootstrap_beside_a_recovered_node_is_not_ok() -> None:
     level, _, advice = verdict(
         n5=status("n5", "n5", term=10**15, side=side, voters=["n5"], members={"n5": MEMBERS["n5"]})
     )
-    assert level is Level.DEGRADED and advice.startswith("n2 and n5 lead different clusters")
+    assert level is Level.SPLIT_BRAIN and advice.startswith("n2 and n5 lead different clusters")
 
 
 def test_one_follower_that_hears_its_leader_is_believed() -> None:

@@ -12,7 +12,7 @@ from zraft.admin.observe.findings import Level
 from zraft.admin.observe.verdict import judge
 from zraft.cli.common.status_text import warnings_of
 from zraft.cluster import existing_data, launch, lost_majority, other_sides, recovery
-from zraft.errors import InvalidRequest, StorageError, Unavailable
+from zraft.errors import InvalidRequest, StorageError, Unavailable, ZraftError
 from zraft.node.bootstrap import open_storage
 from zraft.raft.types import Endpoints, Entry, Membership, encode_membership
 from zraft.storage import data_directory, generation_file
@@ -187,7 +187,7 @@ def test_status_shows_both_foundings_and_how_to_keep_either():
     leader = nodes.led().id
     statuses[leader] = replace(statuses[leader], lost_data=["n3"], warnings=[lost_data_warning("n3")])
     verdict = judge(statuses)
-    assert verdict.level is Level.DEGRADED and "2 of 3 nodes up" in verdict.text
+    assert verdict.level is Level.FAILING and "2 of 3 nodes up" in verdict.text
     for words in ("side of n3 has", "side of n1 n2 has", "cluster recover --node n3", "--node n3 --stale"):
         assert words in verdict.advice
     assert "member replace" not in verdict.advice and not warnings_of(statuses[leader], statuses)
@@ -219,7 +219,19 @@ def test_status_names_the_leaders_of_two_foundings():
     old, new = (nodes.status(nodes.led()) for nodes in (used(), used(seed=1)))
     old = replace(old, node="n1", leader="n1")
     new = replace(new, node="n2", leader="n2", side=replace(new.side, disk_ids=("other",)))
-    assert "n1 and n2 lead different clusters" in judge({"n1": old, "n2": new}).advice
+    for statuses in ({"n1": old, "n2": new}, {"n1": replace(old, other_founding="n2")}):
+        verdict = judge(statuses)
+        assert verdict.level is Level.SPLIT_BRAIN and "n1 and n2 lead different clusters" in verdict.advice
+
+
+def test_start_fails_beside_another_founding_but_not_for_a_node_that_stays_out_after_a_recovery(stopped, monkeypatch):
+    nodes = used()
+    statuses = {"n1": None, "n3": replace(nodes.status(nodes["n3"]), stays_out="n3 stays out")}
+    monkeypatch.setattr(launch, "ask_all", lambda settings: (settings, statuses))
+    assert launch.check_one_founding(stopped.config, "") == []
+    statuses["n3"] = replace(statuses["n3"], other_founding="n1")
+    with pytest.raises(ZraftError, match=r"n1 leads a cluster that lacks the data of n3.*zraft status --dir b$"):
+        launch.check_one_founding(stopped.config, "--dir b")
 
 
 @pytest.mark.parametrize("second_is_emptied", [True, False])

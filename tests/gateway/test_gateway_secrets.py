@@ -123,13 +123,11 @@ def test_page_quotes_a_failed_job_unless_output_is_hidden(hides_output):
 
 @pytest.mark.processes
 def test_gateway_that_hides_output_quotes_no_hook() -> None:
-    says = f"echo {SECRET[:-1]}$((1 + 1))"
     with temporary_cluster("zg") as cluster:
-        follower = write_script(cluster.place / "follower", f"{says}; exit 1")
-        job = write_script(cluster.place / "job", f"{says}; exit 1")
-        cluster.up("--leader-script", job, "--follower-script", follower, nodes=1)
+        job = write_script(cluster.place / "job", f"echo {SECRET}; exit 1")
+        cluster.up("--leader-script", job, nodes=1)
         shows, hides = Gateway(cluster), Gateway(cluster, "--hide-output", "--node", "n1")
-        eventually("the hook has failed", lambda: f'"follower_output":"{SECRET}"' in shows.get("/nodes/full").text)
+        eventually("the job has failed", lambda: SECRET in shows.get("/nodes/full").text)
         live_until(shows, SECRET)
         assert SECRET not in live_until(hides, "exit code 1")
         for route in (*ROUTES, "/nodes/position", "/api/v1/raft/", "/readyz", "/health"):

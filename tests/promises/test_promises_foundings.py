@@ -82,10 +82,13 @@ def test_survivor_of_a_second_founding_keeps_its_data_until_a_side_is_chosen(her
     here.zraft("kv", "put", "side", "new", "--timeout", "30")
     here.zraft("cluster", "start", "n3")
     said = status_with(here, "n3 stays out")
-    assert said.startswith("DEGRADED") and "member replace" not in said
+    assert said.startswith("FAILING") and "member replace" not in said
     assert here.zraft("kv", "get", "side", "--node", "n3", "--stale").strip() == "old"
     if kept == "old":
-        here.zraft("snapshot", "save", "new.snap")
+        assert "from n3" not in here.zraft("snapshot", "save", "new.snap")
+        here.zraft("cluster", "down")
+        assert "lacks the data of n3" in here.zraft("cluster", "up", "--detach", code=1)
+        here.zraft("status", "--check", code=1)
         here.zraft("cluster", "down")
         assert "--node n3 keeps" in here.zraft("cluster", "recover", code=2)
         cluster_id = config.load(data.with_name("cluster.yaml")).cluster_id

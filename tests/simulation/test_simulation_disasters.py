@@ -185,7 +185,9 @@ def test_fresh_cluster_at_the_former_addresses_is_a_stranger(recovered: Recovery
         recovered.boot("n1", "n2")
         recovered.wait()
         assert len(recovered.leading()) == 2 and not recovered.out()
-        assert recovered.verdict(*ALL).level is not Level.SPLIT_BRAIN
+        for asked in (ALL, ("n3",), ("n1", "n2")):
+            verdict = recovered.verdict(*asked)
+            assert verdict.level is Level.SPLIT_BRAIN and "lead different clusters" in verdict.advice
 
 
 def test_split_brain_is_told_by_each_node_until_a_side_stops(split: RecoveryScenario) -> None:

@@ -267,7 +267,7 @@ def _sender(config: Config, *, is_stale: bool) -> str | None:
     """Return the node whose state to save if none is named; None for the leader.
 
     With `is_stale`, that is the node with the highest commit index, preferably on this host. Otherwise a node of this
-    host is chosen only if it stays out of its cluster, or is in a split brain.
+    host is chosen only if it stays out after a recovery, or is in a split brain.
     """
     here = [node.id for node in config.nodes if os.path.isdir(config.data_directory(node.id))]
     if is_stale:
@@ -282,7 +282,8 @@ def _sender(config: Config, *, is_stale: bool) -> str | None:
             node for node in here if os.path.exists(config.data_directory(node) / generation_file.NAME)
         ]
         own = main_side(ask_statuses(config, with_generation_file).values()) if with_generation_file else []
-        candidates = own if all(each.stays_out or each.rivals for each in own) else []
+        is_apart = all((each.stays_out and not each.other_founding) or each.rivals for each in own)
+        candidates = own if is_apart else []
     if candidates:
         return max(candidates, key=lambda each: (not each.stays_out, each.commit_index)).node
     return None

@@ -41,7 +41,7 @@ from zraft.wire.counters import WATCH, Counters, Histogram
 from zraft.wire.decoding import convert
 from zraft.wire.requests import CountersRequest, Reply, Status
 from zraft.wire.script_lease import RunState
-from zraft.wire.sides import rival_sides
+from zraft.wire.sides import rival_sides, unrelated_leaders
 from zraft.wire.voter_count import VoterCount, voter_count
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -175,8 +175,9 @@ class _Collected(Collector):
 
 
 def _from_voters(count: VoterCount) -> Iterator[Metric]:
-    text = "SPLIT BRAIN: whether two generations of the cluster serve."
-    yield GaugeMetricFamily("zraft_split_brain", text, bool(rival_sides(count.known)))
+    text = "SPLIT BRAIN: whether two clusters with this id serve."
+    is_split = bool(rival_sides(count.known) or unrelated_leaders(count.known.values()))
+    yield GaugeMetricFamily("zraft_split_brain", text, is_split)
     text = "Whether each voter answers this gateway, and counts for a majority."
     up = GaugeMetricFamily("zraft_voter_up", text, labels=["voter"])
     for name in count.voters.names:

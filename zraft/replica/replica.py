@@ -189,6 +189,7 @@ class Replica:
                 self.lease_holder.notices.take(source, message)
         elif isinstance(message, Presence):
             self.generations.receive(source, message, self._turn.now)
+            self._parts.foundings.heard(source, message, self._turn.now)
         elif generation != self.generations.mark.generation:
             self._quiet.need_parts()
             self.generations.called(source, generation, message, address=address, now=self._turn.now)

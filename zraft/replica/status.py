@@ -117,6 +117,7 @@ class StatusReporter(msgspec.Struct):
             side=self.generations.side(),
             rivals=self.generations.rivals(),
             stays_out=self.generations.stays_out() or self.foundings.stays_out(now),
+            other_founding=self.foundings.other_leader(now),
             condition=self.scripts.placement.condition,
             drained=raft.policy.excluded,
             is_cleaning=scheduler.runs.is_cleaning,

@@ -43,7 +43,7 @@ The data directory (mode 0700) holds the log and, beside it, the node's event fi
     events/                 the event file: see `zraft.node.reporting.event_file`; the log neither reads nor needs it
     digests.json            of users' machines at the last clean stop: see `node.disk.digest_file`; not needed either
     version                 the version of zraft that has last used it: see `version_file`; not needed either
-    generation.json         only after a recovery, here or elsewhere: see `zraft.wire.generations`
+    generation.json         only after a recovery or a second founding: see `zraft.wire.generations`
     identity.json           only of identical replicas, with ``replica.lock`` and ``voted``: see `zraft.node.volume`
 
 A serial number is never used again, not even for a recycled file: recycling renames the file to a new number. Names are

@@ -49,6 +49,7 @@ from zraft.system.clock import boot_ms
 from zraft.wire.link import Connector
 from zraft.wire.requests import Status
 from zraft.wire.sides import leading
+from zraft.wire.split_brain import about_foundings
 
 FAST_MS = 25
 """The time between two status requests to a node, until it answers and the cluster is ready."""
@@ -117,6 +118,7 @@ class Supervisor:
         self._has_children = True
         """Whether any child is left, including the orphans that this process adopts as a subreaper."""
         self._exit_code = 0
+        self._has_two_foundings = False
         self.failure = ""
         """Why a node could not load its state machines, if that has ended the start of the cluster."""
         # The start.
@@ -157,7 +159,7 @@ class Supervisor:
                 self._control.close()
             finally:
                 self._connector.close()
-        return ZraftError.exit_code if self.survivors else self._exit_code
+        return ZraftError.exit_code if self._has_two_foundings or self.survivors else self._exit_code
 
     # -- for commands: implements `commands.SupervisedCluster` ---------------------------------------------------------
 
@@ -304,6 +306,7 @@ class Supervisor:
         self._receive_requests()
         self._tick()
         self._report_readiness()
+        self._report_foundings()
         self._advance_tasks()
 
     def _poll_listeners(self) -> None:
@@ -476,6 +479,14 @@ class Supervisor:
         elif self._now_ms >= self._unready_at_ms:
             self._unready_at_ms = math.inf
             self._log(f"cluster still starting: {self.diagnosis()}")
+
+    def _report_foundings(self) -> None:
+        """Say when a node begins to hear another founding. If that lasts until the shutdown, the exit code is 1."""
+        if self._shutdown is None:
+            found = next((each for each in self._statuses().values() if each.other_founding), None)
+            if found is not None and not self._has_two_foundings:
+                self._printer.plain(f"{about_foundings(found.node, found.other_founding)}. Run: zraft status")
+            self._has_two_foundings = found is not None
 
     def _verdict(self) -> Verdict:
         statuses = self._statuses()

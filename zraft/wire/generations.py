@@ -57,7 +57,7 @@ class Mark(msgspec.Struct, frozen=True):
     rival: Generation = ORIGINAL
     """The newest other generation that this node has seen serving."""
     rival_hosts: tuple[MemberHost, ...] = ()
-    """The members of such generations."""
+    """The members of such generations, and of other foundings that this node has met."""
     has_lost_data: bool = False
     """Whether the node has learned, while it was empty, that it is registered with another data directory."""
 

@@ -671,6 +671,8 @@ class Status(msgspec.Struct, frozen=True):
     """
     time_ms: int = 0
     """On a leader: the cluster time, by which TTLs end. Not part of ``zraft status --json``."""
+    other_founding: NodeId = ""
+    """The leader of another founding that it hears: an unrelated cluster with this id. Not in ``status --json``."""
 
     @property
     def slowness(self) -> str:

@@ -138,6 +138,11 @@ def about_other_founding(node: NodeId, leader: NodeId) -> str:
     )
 
 
+def about_foundings(node: NodeId, leader: NodeId) -> str:
+    """Return the error of a start after which `node` hears the leader of another founding."""
+    return f"the nodes run, but {leader} leads a cluster that lacks the data of {node}, so choose which data to keep"
+
+
 def about_side(nodes: Iterable[NodeId], side: Side) -> str:
     """Return what the nodes of one founding have, so that the operator can choose."""
     last_write = f"; {_last_write(side)}" if side.last_write_index else ""

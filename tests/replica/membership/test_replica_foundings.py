@@ -6,6 +6,7 @@ from tests.replica.membership.emptied_nodes import LONG_MS, WAIT_MS, Nodes, foun
 from zraft.raft.messages import AppendEntries, Heartbeat, PreVote, PreVoteResponse, RequestVote
 from zraft.raft.types import Cause, Entry, EntryId, EntryKind
 from zraft.replica.membership.foundings import FOUNDED, Foundings
+from zraft.wire.generations import Generation, Presence, Side
 from zraft.wire.requests import MembershipChange, Outcome
 
 
@@ -297,3 +298,48 @@ def test_leader_that_names_no_data_directories_is_followed():
     nodes["n3"].hear("n1", Heartbeat(nodes["n3"].term + 1, 0, 1))
     nodes.run(10)
     assert nodes["n3"].replica.raft.leader == "n1"
+
+
+def rivals_of(nodes: Nodes, id: str) -> list[str]:
+    return sorted(host.disk_id for host in nodes[id].replica.generations.mark.rival_hosts)
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_survivor_records_each_directory_of_another_founding_once(has_leader):
+    nodes = founded_again()
+    theirs = sorted(nodes.led().replica.raft.memberships.current.disk_ids.values())
+    for alone in ("n1", "n2"):
+        nodes.kill("n1", "n2")
+        nodes.boot(*(("n1", "n2") if has_leader else (alone,)), *(("n3",) if alone == "n1" else ()))
+        nodes.run(LONG_MS)
+    assert rivals_of(nodes, "n3") == theirs
+    assert bool(nodes.status(nodes["n3"]).other_founding) == has_leader
+
+
+def test_heartbeat_of_another_founding_is_enough_to_record_it():
+    nodes = founded_again()
+    theirs = sorted(nodes.led().replica.raft.memberships.current.disk_ids.values())
+    nodes.boot("n3")
+    nodes.run(LONG_MS)
+    assert rivals_of(nodes, "n3") == theirs
+
+
+@pytest.mark.parametrize(
+    ("source", "asks", "leader", "is_related", "is_noticed"),
+    [
+        ("n2", True, "n2", False, True),
+        ("n9", False, "n9", False, True),
+        ("n9", True, "n9", False, False),
+        ("n2", True, None, False, False),
+        ("n2", True, "n2", True, False),
+    ],
+)
+def test_other_founding_is_noticed_in_another_generation(source, asks, leader, is_related, is_noticed):
+    nodes = used()
+    node = nodes["n1"]
+    side = Side(Generation(5, 7), leader, (source,), (node.replica.raft.settings.disk_id if is_related else "other",))
+    node.replica.receive(source, Presence(1, side, "ipc://other", asks=asks))
+    assert nodes.status(node).other_founding == (leader if is_noticed else "")
+    assert ("other" in rivals_of(nodes, "n1")) == is_noticed
+    nodes.run(LONG_MS)
+    assert not nodes.status(node).other_founding

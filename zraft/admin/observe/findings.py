@@ -23,16 +23,16 @@ class Level(StrEnum):
     DEGRADED = "DEGRADED"
     """The cluster serves, but needs attention.
 
-    A voter is not up, not healthy or unfit, nodes differ, addresses conflict, hooks are paused, a node stays out, two
-    clusters share an id, a link is broken, a node cannot write its text log or event file, or the job is not ready or
-    has no standby.
+    A voter is not up, not healthy or unfit, nodes differ, addresses conflict, hooks are paused, a node stays out after
+    a recovery, a link is broken, a node cannot write its text log or event file, or the job is not ready or has no
+    standby.
     """
     FAILING = "FAILING"
-    """The cluster serves, but the user's service does not: see `job_state`."""
+    """The cluster serves, but the user's service does not (see `job_state`), or it lacks a survivor's data."""
     NO_LEADER = "NO LEADER"
     """The cluster has no leader with a quorum, so nothing can be written."""
     SPLIT_BRAIN = split_brain.SPLIT_BRAIN
-    """Two generations of the cluster serve, so two instances of the job run, and the data diverges."""
+    """Two generations or foundings of the cluster serve, so two instances of the job run, and the data diverges."""
 
 
 class Verdict(NamedTuple):

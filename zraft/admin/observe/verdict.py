@@ -34,7 +34,7 @@ from zraft.text import spoken
 from zraft.wire import split_brain
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
 from zraft.wire.script_lease import RunState
-from zraft.wire.sides import leading, rival_sides, side_of
+from zraft.wire.sides import leading, rival_sides, side_of, unrelated_leaders
 from zraft.wire.voter_count import ARRIVING, BLANK, CUT_OFF, IN_MINORITY, VoterCount, groups_of, voter_count
 from zraft.wire.voters import Voters
 
@@ -243,7 +243,8 @@ def _nodes_out(nodes: VoterCount) -> Iterator[Finding]:
         verb = "stays" if len(out) == 1 else "stay"
         text = f"{' '.join(each.node for each in out)} {verb} out."
         why, *steps = _split_brain_steps(out[0].stays_out)
-        yield Finding(kind, Level.DEGRADED, text, (why, *_about_foundings(nodes, out), *steps))
+        level = Level.FAILING if any(each.other_founding for each in out) else Level.DEGRADED
+        yield Finding(kind, level, text, (why, *_about_foundings(nodes, out), *steps))
 
 
 def _about_foundings(nodes: VoterCount, out: list[Status]) -> list[str]:
@@ -266,24 +267,13 @@ def _split_brain_steps(advice: str) -> tuple[str, ...]:
 
 def _strangers(nodes: VoterCount) -> Iterator[Finding]:
     """Yield a finding if unrelated clusters with the same id each have a leader."""
-    leaders: list[Status] = []
-    for each in nodes.known.values():
-        if each.leader == each.node and all(_are_strangers(each, other) for other in leaders):
-            leaders.append(each)
-    if len(leaders) > 1:
-        names = " and ".join(each.node for each in leaders)
+    if leaders := unrelated_leaders(nodes.known.values()):
+        names = " and ".join(leaders)
         advice = (
             f"{names} lead different clusters with one id, and each runs the job. "
             "Stop the nodes of the wrong one, and join them again. Run: zraft help backup"
         )
-        yield Finding(Kind.STRANGERS, Level.DEGRADED, advice=(advice,))
-
-
-def _are_strangers(one: Status, other: Status) -> bool:
-    ours = side_of(one)
-    theirs = side_of(other)
-    is_other_founding = bool(ours.disk_ids and theirs.disk_ids) and not ours.is_related(theirs.disk_ids)
-    return is_other_founding or one.generation != other.generation
+        yield Finding(Kind.STRANGERS, Level.SPLIT_BRAIN, f"{len(leaders)} clusters serve.", (advice,))
 
 
 def _unrecorded(nodes: VoterCount) -> Iterator[Finding]:

@@ -12,7 +12,8 @@ founded before, so a majority of them would replace its data. Two rules prevent 
 
 Two nodes are related if the sender has registered the receiver's data directory. Or the sender has registered so many
 of the receiver's voters that every quorum has one of them. That one has had committed entries, and so has founded
-nothing since. Nothing of this is stored: a node without a quorum of its own founding just never gets a leader.
+nothing since. No verdict is stored: a node without a quorum of its own founding just never gets a leader. But it
+records the data directories of the other founding. A recovery makes those former members, which then stay out.
 
 A node that was registered while it was empty may help to found another cluster, and is then registered in both. It has
 kept its term, so the two logs begin in different terms. Such logs are not related, which shows until one is compacted.
@@ -43,6 +44,7 @@ from zraft.replica.membership.generations import LASTING_TIMEOUTS, Generations
 from zraft.replica.reminders import Reminders
 from zraft.wire import split_brain
 from zraft.wire.comparison import Inquiry
+from zraft.wire.generations import MemberHost, Presence, newest_hosts
 
 FOUNDING_TIMEOUTS = 3
 """For how many election timeouts a majority of a new cluster waits for the other voters."""
@@ -90,6 +92,8 @@ class Foundings:
         self._admitted_at = -inf
         """When a heartbeat was last admitted."""
         self._other_leader = _OtherLeader()
+        self._announced_leader = _OtherLeader()
+        """Such a leader in another generation. Its messages never get here, so it may have the name of a peer."""
         if generations.mark.has_lost_data:
             raft.set_policy(replace(raft.policy, is_founded=True))
 
@@ -110,9 +114,12 @@ class Foundings:
                     self._other_leader = _OtherLeader()
             return is_admitted
         if isinstance(message, Inquiry):  # A comparison with another founding would outvote this node's data.
-            return source == raft.leader and source != self.other_leader(now)
+            return source == raft.leader and source != self._recent_node(self._other_leader, now)
         if isinstance(message, (PreVote, RequestVote)):
-            return self._admits_candidate(source, message, now)
+            is_admitted = self._admits_candidate(source, message, now)
+            if not is_admitted and self._has_data:
+                self._record_rivals(source, message.disk_ids or ())
+            return is_admitted
         reason = message.reason if isinstance(message, PreVoteResponse) else ""
         if tells_of_cluster := reason in (FOUNDED, LOST_DATA):
             self._learn_of_cluster(now, has_lost_data=reason == LOST_DATA)
@@ -136,6 +143,7 @@ class Foundings:
             raft.forget_log(now)
             return True
         self._other_leader = _OtherLeader(source, now)
+        self._record_rivals(source, message.disk_ids or ())
         self._reminders.log(self.warnings(now), now)
         return False
 
@@ -155,6 +163,25 @@ class Foundings:
                 self._learn_of_cluster(now, has_lost_data=True)
             return True
         return message.disk_ids is None or self._is_related(message.disk_ids)
+
+    def heard(self, source: NodeId, presence: Presence, now: float) -> None:
+        """Notice another founding that serves in another generation, if either of the two has the other as a member."""
+        generations = self._generations
+        side = presence.side
+        is_member = source in self._raft.peers or not presence.asks  # A stranger answers only its own members.
+        if not (side.leader and is_member and self._has_data) or side.generation == generations.mark.generation:
+            return
+        if not generations.mark.stays_out_for and not side.is_related(generations.disk_ids()):
+            self._announced_leader = _OtherLeader(side.leader, now)
+            self._record_rivals(side.leader, side.disk_ids)
+            self._reminders.log(self.warnings(now), now)
+
+    def _record_rivals(self, source: NodeId, disk_ids: Iterable[str]) -> None:
+        """Store the data directories of another founding, each once, under the name of the node that told of them."""
+        mark = self._generations.mark
+        known = {host.disk_id for host in mark.rival_hosts}
+        hosts = [MemberHost(source, None, each) for each in disk_ids if each not in known]
+        self._generations.store(replace(mark, rival_hosts=newest_hosts((*mark.rival_hosts, *hosts))))
 
     def _may_be_survivor(self, node: NodeId) -> bool:
         """Return whether a voter has never answered this node's founding, and so may have the data of another."""
@@ -193,7 +220,10 @@ class Foundings:
 
     def other_leader(self, now: float) -> NodeId:
         """Return the leader of another founding that was heard lately; empty if there is none."""
-        return self._other_leader.node if self._is_recent(self._other_leader.heard_at, now) else ""
+        return self._recent_node(self._other_leader, now) or self._recent_node(self._announced_leader, now)
+
+    def _recent_node(self, leader: _OtherLeader, now: float) -> NodeId:
+        return leader.node if self._is_recent(leader.heard_at, now) else ""
 
     def _has_own_leader(self, now: float) -> bool:
         """Return whether this node's founding has a leader. A node that cannot stand never forgets a silent one."""
