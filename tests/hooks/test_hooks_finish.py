@@ -42,7 +42,7 @@ def test_job_is_killed_at_the_end_of_the_stop_grace(guard, worker):
         ("replaced", lambda guard, _: guard.shell(2, "follower", "true")),
         ("fault", lambda guard, _: guard.process.tell(FINISH | {"grace_ms": None})),
         ("deadline", lambda guard, _: guard.process.renew(1, in_ms(50), [], 0)),
-        ("keeper_died", lambda _, worker: os.kill(procfs._parent(worker), signal.SIGKILL)),
+        ("keeper_died", lambda _, worker: os.kill(procfs.parent_of(worker), signal.SIGKILL)),
     ],
 )
 def test_fault_cuts_the_stop_short_without_a_second_signal(guard, worker, reason, fault):

@@ -33,7 +33,7 @@ def test_script_of_other_user_dies_with_keeper(guard: Any, gone: Any) -> None:
     guard.shell(1, "leader", "echo $$; exec sleep 60", user=NOBODY)
     script = int(guard.until_lines(1, 1)[0])
     os.kill(guard.process.pid, 19)
-    os.kill(procfs._parent(script), 9)
+    os.kill(procfs.parent_of(script), 9)
     gone(script, 1)
     os.kill(guard.process.pid, 18)
     guard.until("ended", seq=1, reason="keeper_died")

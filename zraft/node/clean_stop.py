@@ -80,7 +80,7 @@ class CleanStop:
     def note_lost_data(self, why: str) -> None:
         """Log that the data directory is gone, and let no stop wait for the job. Any thread may call this.
 
-        During a stop grace, the node would go on acknowledging writes that are in no file.
+        Without its lock file, a second process of this node could start during the stop grace.
         """
         self._has_lost_data = True
         logger.error("{}", why)

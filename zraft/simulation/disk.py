@@ -102,6 +102,9 @@ class DiskFile:
             apply_change(inode.durable, *change)
         inode.unsynced.clear()
 
+    def check_in_place(self) -> None:
+        """Do nothing, since no simulated fault deletes a file that is open."""
+
     def size(self) -> int:
         """Return the visible size."""
         return len(self._inode.visible)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Protocol
 
 from zraft.files import inherit_owner, keep_owner, refuse_deleted, sync_directory
-from zraft.system import file_lock
+from zraft.system import file_lock, procfs
 from zraft.system.disk import sync_data, write_at
 
 
@@ -27,6 +27,9 @@ class File(Protocol):
 
     def datasync(self) -> None:
         """Return once the data and the size are durable."""
+
+    def check_in_place(self) -> None:
+        """Raise FileNotFoundError unless the path with which it was opened still leads to this file."""
 
     def size(self) -> int:
         """Return the current size."""
@@ -74,6 +77,8 @@ class OsFile:
     def __init__(self, fd: int, path: str) -> None:
         self._fd = fd
         self._path = path
+        self._checked_name = ""
+        """What the kernel called the file when `check_in_place` last found it at its path."""
 
     def fileno(self) -> int:
         """Return the descriptor, which stays open until `close`."""
@@ -119,6 +124,19 @@ class OsFile:
             sync_data(self._fd)
         except OSError as error:
             raise self._named(error) from None
+
+    def check_in_place(self) -> None:
+        """Raise FileNotFoundError unless the path with which it was opened still leads to this file.
+
+        The kernel's name for the descriptor changes at any removal or rename, so ``stat`` is needed only then. After a
+        ``stat``, Linux gives the next write a new timestamp, which makes that write slower.
+        """
+        name = procfs.descriptor_name(self._fd)
+        if name and name == self._checked_name:
+            return
+        if not os.path.samestat(os.lstat(self._path), os.fstat(self._fd)):
+            raise FileNotFoundError(errno.ENOENT, "another file has taken its place", self._path)
+        self._checked_name = name
 
     def size(self) -> int:
         """Return the current size."""

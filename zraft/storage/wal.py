@@ -151,8 +151,8 @@ class Storage:
         Raises
         ------
         StorageError
-            The disk failed, now or earlier. The content of this write may or may not be on disk, and nothing is
-            retried.
+            The disk failed, now or earlier, or the segment in use was deleted. The content of this write may or may not
+            be on disk, and nothing is retried.
         """
         self._raise_failure()
         batch = _to_batch(writes, self._slots.next_index, self._hard_state, self._mark)
@@ -160,6 +160,8 @@ class Storage:
             return
         try:
             self._append(batch.values)
+            assert self._file is not None, "a log in use has a segment in use"
+            self._file.check_in_place()  # A deleted file takes writes and syncs without an error.
         except OSError as error:
             raise self._fail("write", error) from error
         self._hard_state = batch.hard_state

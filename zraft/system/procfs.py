@@ -56,12 +56,20 @@ def arguments(pid: int) -> list[str]:
         return []
 
 
+def descriptor_name(descriptor: int) -> str:
+    """Return the present path of a file that this process has open, with a mark if it is deleted; empty if unknown."""
+    try:
+        return os.readlink(f"/proc/self/fd/{descriptor}")
+    except OSError:
+        return ""
+
+
 def descendants(root: int) -> list[int]:
     """Return all running descendants of process `root`, in any process group or session; parents come first."""
     by_parent: dict[int, list[int]] = defaultdict(list)
     for name in os.listdir("/proc"):
         if name.isdigit():
-            by_parent[_parent(int(name))].append(int(name))
+            by_parent[parent_of(int(name))].append(int(name))
     # With the mount option hidepid, /proc hides processes of other users, such as init and those started with sudo.
     hides = not os.access("/proc/1/stat", os.R_OK)
     found = [root]
@@ -95,7 +103,7 @@ def variables(pid: int) -> list[bytes]:
 def children(parent: int) -> list[int]:
     """Return the children of a process, also on a kernel without the lists that `listed_children` reads."""
     pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
-    return [pid for pid in pids if _parent(pid) == parent]
+    return [pid for pid in pids if parent_of(pid) == parent]
 
 
 def listed_children(pid: int, threads_max: int | None = None) -> list[int]:
@@ -118,7 +126,7 @@ def listed_children(pid: int, threads_max: int | None = None) -> list[int]:
     return found
 
 
-def _parent(pid: int) -> int:
+def parent_of(pid: int) -> int:
     """Return the parent of `pid`, or init if the process has ended or is hidden."""
     try:
         # The parent's id comes second, after the state.
