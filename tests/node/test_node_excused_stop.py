@@ -44,3 +44,21 @@ def test_cleanup_of_an_earlier_boot_is_tried_once(monkeypatch, tmp_path, reboote
     end = {"kind": "ended", "seq": order["seq"], "exit_code": 1, "signal": None, "reason": "exit", "late_ms": 0}
     event = scheduler.reported(guard_report(end), 0)
     assert (bool(scheduler.cleanups.pending.owed), event.owed == []) == (is_owed, not is_owed)
+
+
+@pytest.mark.parametrize(
+    ("hooks", "exit_code", "why"),
+    [
+        ("follower: /b", 0, ""),
+        ("follower: /b", 1, "its follower hook failed"),
+        ("follower: /b", None, "its follower hook did not finish"),
+        ("", None, ""),
+    ],
+)
+def test_stopped_node_knows_whether_its_service_may_be_up(monkeypatch, tmp_path, hooks, exit_code, why):
+    scheduler = start(monkeypatch, tmp_path, hooks, interrupted=True)
+    orders = scheduler.observe(following(TERM), 0)
+    if exit_code is not None:
+        end = {"kind": "ended", "seq": orders[0]["seq"], "signal": None, "reason": "exit", "late_ms": 0}
+        scheduler.reported(guard_report(end | {"exit_code": exit_code}), 0)
+    assert scheduler.cleanups.why_left_up() == why

@@ -292,6 +292,20 @@ def test_data_directory_in_use_is_refused(rig: Make) -> None:
     assert f"data directory {one.place}/data/n1 is in use by another process" in the_one_line(second)
 
 
+@pytest.mark.parametrize("code", [0, 1])
+def test_exit_code_tells_whether_the_follower_hook_has_stopped_the_job(rig: Make, code: int) -> None:
+    hooks = {
+        "leader": {"run": ["/bin/sh", "-c", "touch up; exec sleep 600"]},
+        "follower": {"run": ["/bin/sh", "-c", f"test ! -e up || exit {code}"]},
+    }
+    one = rig(nodes=1, hooks=hooks)
+    one.up()
+    eventually("the job runs", (one.place / "up").exists)
+    one.nodes["n1"].signal(signal.SIGTERM)
+    assert one.nodes["n1"].ended() == code
+    assert ("may still be up on n1, because its follower hook failed" in "".join(one.nodes["n1"].said())) == bool(code)
+
+
 def test_node_stops_when_its_data_directory_is_removed(rig: Make) -> None:
     one = rig(nodes=1)
     one.up()

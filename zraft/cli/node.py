@@ -57,6 +57,8 @@ def run(
 
     A leader transfers leadership before it stops. With discovery.dns, the node finds the others by that name, and
     needs no id.
+
+    Exit code 1: its follower or stop hook failed or did not finish, so your service may still be up here.
     """
     code = node_process.run(
         node=node,

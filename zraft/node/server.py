@@ -14,7 +14,7 @@ from zraft.config import Config
 from zraft.config import Node as NodeConfig
 from zraft.config.effective import Report
 from zraft.config.socket_place import mode_warnings
-from zraft.errors import StorageError
+from zraft.errors import StorageError, ZraftError
 from zraft.files import LockWatch
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.node import bootstrap
@@ -75,6 +75,8 @@ def run(
     ------
     StorageError
         The lock file was removed, or storage has failed.
+    ZraftError
+        The node has stopped, but its follower or stop hook has not succeeded.
     """
     listening = listening or config.node(node_id)
     bootstrap.wait_for_name_server(listening)
@@ -110,6 +112,11 @@ def run(
         _close(node)
     if watch.lost:
         raise _lock_lost(watch, config.data_directory(node_id))
+    if why := node.actor.scripts.scheduler.cleanups.why_left_up():
+        raise ZraftError(
+            f"the service may still be up on {node_id}, because {why}."
+            " Stop the service there, or start the node, which runs its cleanup again"
+        )
     return code
 
 

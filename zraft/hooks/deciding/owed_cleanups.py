@@ -59,6 +59,16 @@ class Cleanups:
         failed = [each for each in self.due if each.has_failed]
         return place_to_repair(self._settings, failed[-1].links) if failed else ""
 
+    def why_left_up(self) -> str:
+        """Return why the service may outlast a node that has stopped; empty if no cleanup of the user is pending."""
+        if self.pending.lost:
+            return "the hook that stops it is no longer configured"
+        hooks = " or ".join(self._settings.cleanup.own)
+        if not (hooks and self._settings.has_job and self.pending.owed):
+            return ""
+        has_failed = any(each.has_failed for each in self.pending.owed)
+        return f"its {hooks} hook {'failed' if has_failed else 'did not finish'}"
+
     def uncleaned_releases(self) -> list[str]:
         """Return where a cleanup is owed for runs before the newest one, as `place_to_repair` names it."""
         return [place_to_repair(self._settings, each.links) for each in self.pending.owed[:-1]]
