@@ -1,18 +1,25 @@
-"""The warning of a check that would find zraft's own command line."""
+"""A check that searches command lines finds none of zraft's, or else is warned of."""
+
+import os
+import subprocess
+import sys
 
 import pytest
 
 from tests.support.executables import write_script
 from zraft.config import Config, HookCheck, HookProgram, Hooks
+from zraft.errors import ConfigError
 from zraft.job.checking.process_search import search_warnings
+from zraft.job.script_env import with_hidden_line
+from zraft.system import procfs
 
 JOB = ("python3", "bot.py")
 
 
-def warnings_of(check, *, in_foreground=True, leader=None, run=None):
+def warnings_of(check, *, in_foreground=True, leader=None, run=None, flag=""):
     hooks = Hooks(leader=leader, check=HookCheck(run or ("/bin/sh", "-c", check)))
-    own = ("zraft", "cluster", "up", "--check", check, "--", *JOB) if in_foreground else ()
-    return search_warnings(Config((), hooks=hooks, path="/srv/shop/.zraft/cluster.yaml"), own)
+    own = [f"sudo zraft cluster up --check {check} -- {' '.join(JOB)}"] if in_foreground else ()
+    return search_warnings(Config((), hooks=hooks, path="/srv/shop/.zraft/cluster.yaml"), own, flag)
 
 
 @pytest.mark.parametrize(
@@ -25,9 +32,9 @@ def warnings_of(check, *, in_foreground=True, leader=None, run=None):
         "sh -c 'pgrep -f bot.py'",
     ],
 )
-def test_search_that_finds_a_start_in_the_foreground_is_warned_of(check):
+def test_search_that_finds_the_wrapper_of_a_start_is_warned_of(check):
     (warning,) = warnings_of(check)
-    assert "-f also finds the command line of this command" in warning and "bot" not in warning
+    assert "-f also finds the command line of the command that starts zraft" in warning and "bot" not in warning
     assert warnings_of(check, in_foreground=False) == []
 
 
@@ -56,3 +63,52 @@ def test_nodes_and_the_holder_of_an_address_are_found_without_a_foreground():
     assert "of a node" in warnings_of("pgrep -f shop", in_foreground=False)[0]
     holder = HookProgram(("/usr/bin/env", "zraft-floating-ip", "10.0.0.9/24", "--", *JOB))
     assert "holder of the floating IP" in warnings_of("pgrep -f bot.py", in_foreground=False, leader=holder)[0]
+
+
+def test_flag_that_is_certain_to_find_the_wrapper_is_refused():
+    with pytest.raises(ConfigError, match="--check: pgrep -f also finds the command line of the command that starts"):
+        warnings_of("pgrep -f bot.py", flag="--check")
+    assert warnings_of("pgrep -u app -f bot.py", flag="--check"), "the wrapper may have another user"
+    assert warnings_of("pgrep -f shop", in_foreground=False, flag="--check")
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ['echo "$0" "$#" "$@"'],
+        ['echo "$0" "$#" "$@"', "name", "a b", ""],
+        ["exec echo 'one  word' \\$HOME; echo never"],
+        ["# comment\ncat <<END\n$1\nEND\nexit 7", "name", "first"],
+        ["false || exit"],
+        ["set -e; false; echo never"],
+    ],
+)
+def test_hidden_line_runs_as_it_is_written(words):
+    def outcome(argv, env):
+        done = subprocess.run(argv, env=env, capture_output=True, check=False)
+        return done.returncode, done.stdout
+
+    plain = ["/bin/sh", "-c", *words], {"PATH": os.defpath}
+    argv, env = with_hidden_line(*plain)
+    assert words[0] not in " ".join(argv)
+    assert outcome(argv, env) == outcome(*plain)
+
+
+@pytest.mark.parametrize(
+    "argv", [["/usr/bin/python3", "-c", "pass"], ["/bin/sh", "file"], ["/bin/sh", "-c", "-e", "x"]]
+)
+def test_other_commands_stay_as_they_are(argv):
+    assert with_hidden_line(argv, {}) == (argv, {})
+
+
+@pytest.mark.skipif(not procfs.is_mounted(), reason="needs /proc")
+@pytest.mark.parametrize("words", [["--check", "pgrep -f é"], ["--check=pgrep -f é"], ["--", "pgrep", "é"]])
+def test_process_hides_the_words_of_the_job_and_still_knows_them(words):
+    code = (
+        "import sys; from zraft.system.command_line import *; hide_from(['--check']);"
+        " print(*visible_lines()[:2], sys.argv[-1], sep=chr(0), end='')"
+    )
+    command = [sys.executable, "-c", code, "--dir", "ü"]
+    own, parent, last = subprocess.check_output([*command, *words], text=True).split("\0")
+    assert (own, last) == (" ".join(command), words[-1])
+    assert parent == " ".join(procfs.arguments(os.getpid())).rstrip()

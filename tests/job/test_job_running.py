@@ -14,6 +14,7 @@ from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_program, write_script
 from zraft.hooks.programs import VARIABLES
 from zraft.job.script_env import SHIM_DIRECTORY
+from zraft.system import procfs
 
 pytestmark = pytest.mark.processes
 PROBE = """#!{python} -S
@@ -159,10 +160,12 @@ def test_no_log_level_writes_the_arguments(clusters: Cluster):
     assert [path for path in files if b"hunter2" in path.read_bytes()] == [] and "hunter2" not in events
 
 
-def test_start_in_the_foreground_warns_of_a_check_that_finds_it(clusters: Cluster):
-    write_script(clusters.place / "pgrep")
-    clusters.ready("--nodes", "1", "--check", "./pgrep -f shop.py", "--", "sleep", "600")
-    clusters.printed("pgrep -f also finds the command line of this command")
+@pytest.mark.skipif(not (procfs.is_mounted() and shutil.which("pgrep")), reason="needs /proc and pgrep")
+def test_check_finds_neither_its_shell_nor_a_start_in_the_foreground(clusters: Cluster):
+    check = f"pgrep -f absent-{clusters.place.name} >> found; echo $? >> codes"
+    clusters.ready("--nodes", "1", "--check", check, "--", "sleep", "600")
+    codes = clusters.place / "codes"
+    assert eventually("the check has run", lambda: codes.exists() and codes.read_text()).split()[0] == "1"
 
 
 def test_broken_release_is_refused_or_watched_and_the_verdict_knows_the_standbys(clusters: Cluster):

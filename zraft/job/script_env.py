@@ -16,6 +16,7 @@ from zraft.floating_ip.command_line import ON_PATH
 from zraft.job.checking.permissions import steps_to
 from zraft.system.disk import has_acl
 from zraft.system.links import PROJECT_PATH, is_below
+from zraft.system.process_tree import SHELLS
 lazy from zraft.job.shell_words import words_of_exec_line
 
 ENV_FILE_BYTES_MAX = 1 << 16
@@ -26,6 +27,7 @@ SAFE_PATH = {"PYTHONSAFEPATH": "set-by-zraft"}
 """The variable that zraft sets for its own processes. Python takes any value; this one marks it as not for the job."""
 SHIM_DIRECTORY = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "hooks", "bin")
 """A directory for PATH with only zraft's programs. A virtual environment's ``bin`` would also add its ``python``."""
+_LINE = "_ZRAFT_LINE"
 _SHELL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where a shell searches without a PATH."""
 
@@ -152,6 +154,17 @@ def with_all_variables(argv: list[str], env: dict[str, str], cwd: str) -> tuple[
     # ON_PATH[0] is /usr/bin/env.
     without_shell = Script(Arguments(ON_PATH[0], ("--", *words)), script.floating_ips)
     return [*without_shell.argv], env | {"PWD": cwd}  # The shell would have set that.
+
+
+def with_hidden_line(argv: list[str], env: dict[str, str]) -> tuple[list[str], dict[str, str]]:
+    """Return a command line and its variables, with the line of ``sh -c LINE`` moved into a variable.
+
+    Otherwise a line such as ``pgrep -f shopd || exit 1`` would find its own shell. ``$0`` and ``$@`` stay as they are.
+    """
+    match argv:
+        case [shell, "-c", line, *parameters] if os.path.basename(shell) in SHELLS and not line.startswith(("-", "+")):
+            return [shell, "-c", f'eval "${_LINE}"', *parameters], env | {_LINE: line}
+    return argv, env
 
 
 def _path_env(path: str | None) -> dict[str, str]:

@@ -20,7 +20,7 @@ from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.programs import base_environment
 from zraft.hooks.running.guard_process import GuardProcess
 from zraft.hooks.running.guard_reports import Ended, Exited, Failed, GuardReport, Output
-from zraft.job.script_env import with_all_variables
+from zraft.job.script_env import with_all_variables, with_hidden_line
 from zraft.raft.types import NodeId
 from zraft.text import one_line, without_colours
 from zraft.wire.confidential import Confidential
@@ -402,6 +402,7 @@ class CheckState:
             "ZRAFT_LEADER_HOST": self._context.leader_host,
         }
         argv, env = with_all_variables([*settings.argv], env, settings.cwd)
+        argv, env = with_hidden_line(argv, env)
         return {
             "kind": "run",
             "seq": self._seq,

@@ -1,7 +1,8 @@
 """Warns of a health check that searches the command lines of processes, if it would find one of zraft's own.
 
-A check such as ``pgrep -f job.py`` should fail when the job is gone. But the words of the job and of the check are also
-in the command line of a ``zraft cluster up`` in the foreground. The check finds that, and passes for ever.
+A check such as ``pgrep -f job.py`` should fail when the job is gone. zraft keeps the words of the job and of the check
+out of the command lines of the check's shell and of ``zraft cluster up``. But it cannot change that of a wrapper, such
+as ``sudo zraft cluster up``, and a node needs the path of its file. A check that finds one of those passes for ever.
 """
 
 import os
@@ -13,7 +14,9 @@ from itertools import takewhile
 
 from zraft.config import Config
 from zraft.config.job.definition import Check, Job
+from zraft.errors import ConfigError
 
+_STARTER = "the command that starts zraft"
 _SEARCHERS = ("pgrep", "pkill")
 _FULL = re.compile(r"--full|-[a-z]*f[a-z]*")
 """The option with which pgrep and pkill search whole command lines."""
@@ -25,26 +28,34 @@ _DESCRIPTOR = re.compile(r"(?<=\s)[0-9](?=[<>])")
 _SEARCHED_BYTES = 1 << 14
 
 
-def search_warnings(config: Config, own_line: Sequence[str]) -> list[str]:
-    """Return a warning if the check would find a process of zraft.
+def search_warnings(config: Config, starters: Sequence[str] = (), flag: str = "") -> list[str]:
+    """Return a warning if the check would find a process of zraft, or one that has started zraft.
 
-    `own_line` is the command line of this process if it keeps running, and else empty.
+    `starters` has the command lines of a ``cluster up`` in the foreground and of its ancestors. `flag` is the flag that
+    gives the check, if any.
+
+    Raises
+    ------
+    ConfigError
+        The check of a flag would find one of the `starters`, and no option of pgrep can exclude that.
     """
     job = Job.of(config.hooks)
     if job.check is None:
         return []
-    lines = {"this command": " ".join(own_line), "a node": f"zraft node run --config {config.path}"}
+    lines = dict.fromkeys(starters, _STARTER) | {f"zraft node run --config {config.path}": "a node"}
     if job.leader is not None and job.floating_ips is not None:
-        lines["the holder of the floating IP"] = " ".join(job.leader.argv)
-    for program, pattern in _searches(_text_of(job.check)):
-        for whose, line in lines.items():
-            if line and _matches(pattern, line):
-                option = config.origins.get("hooks.check", "hooks.check")
-                warning = (
+        lines[" ".join(job.leader.argv)] = "the holder of the floating IP"
+    for program, (*option_values, pattern) in _searches(_text_of(job.check)):
+        for line, whose in lines.items():
+            if _matches(pattern, line):
+                option = flag or config.origins.get("hooks.check", "hooks.check")
+                text = (
                     f"{option}: {program} -f also finds the command line of {whose}, so the check cannot fail while"
                     f" that runs; begin the pattern with ^ and the job's program, or use {program} -x NAME"
                 )
-                return [warning]
+                if flag and whose == _STARTER and not option_values:
+                    raise ConfigError(text)
+                return [text]
     return []
 
 
@@ -58,8 +69,8 @@ def _text_of(check: Check) -> str:
     return str(check)
 
 
-def _searches(text: str) -> Iterator[tuple[str, str]]:
-    """Yield the program and the pattern of each ``pgrep -f`` or ``pkill -f`` in a text for the shell."""
+def _searches(text: str) -> Iterator[tuple[str, list[str]]]:
+    """Yield the program and the operands of each ``pgrep -f`` or ``pkill -f`` in a text for the shell."""
     for line in text.splitlines():
         words = _words(line)
         for at, word in enumerate(words):
@@ -70,7 +81,7 @@ def _searches(text: str) -> Iterator[tuple[str, str]]:
             arguments = [*takewhile(lambda each: not _END.fullmatch(each), words[at + 1 :])]
             operands = [each for each in arguments if not each.startswith("-")]
             if operands and any(map(_FULL.fullmatch, arguments)) and not any(map(_EXACT.fullmatch, arguments)):
-                yield program, operands[-1].rstrip("`")
+                yield program, [each.rstrip("`") for each in operands]
 
 
 def _words(line: str) -> list[str]:

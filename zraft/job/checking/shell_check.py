@@ -66,7 +66,7 @@ def _is_covered_by_data_warning(flaws: Sequence[Flaw], config: Config) -> bool:
 
 
 def with_exec(line: str) -> str:
-    """Return a line with ``exec`` if it is one external program. Otherwise ``pgrep -f`` would find its own shell."""
+    """Return a line with ``exec`` if it is one external program, so that `with_all_variables` can skip the shell."""
     if (found := only_program(line)) is None:
         return line
     at, name = found
