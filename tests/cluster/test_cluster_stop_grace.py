@@ -6,6 +6,7 @@ from urllib.request import urlopen
 import pytest
 
 from tests.job.finishing_worker import FLAGS, FinishingWorker
+from tests.support.awaiting import eventually
 from tests.support.cluster_rig import COMMAND_S, temporary_cluster
 from tests.support.ports import free_ports_in_a_row
 from zraft.signals import CLUSTER_STOPS_MS
@@ -147,13 +148,31 @@ def test_killed_stop_command_leaves_no_node_barred(cluster, worker):
     assert worker.started(run).node in others(run)
 
 
-def test_stop_of_a_majority_without_the_job_keeps_the_order_and_warns(cluster, worker):
+def test_stop_of_a_majority_without_the_job_lets_it_finish_and_come_back(cluster, worker):
+    """The job takes longer than one bar lasts."""
     run = start(cluster, worker)
     names = others(run)[::-1]
-    done = cluster.run("cluster", "stop", *names)
-    assert stopped_nodes(done.stdout) == names
-    assert f"the job on {run.node} does not get its stop grace" in done.stderr
+    with cluster.sandbox.running("cluster", "stop", *names) as stop:
+        await_progress(stop, run)
+        worker.keeps_working(run, CLUSTER_STOPS_MS / 1_000 + 1)
+        cluster.run("kv", "put", "task", "done")
+        worker.finish(run)
+        assert stop.wait(COMMAND_S) == 0
+        assert stopped_nodes(stop.stdout.read()) == names
     assert cluster.status()[run.node]["state"] == "running"
+    assert worker.runs("start") == [run]
+    cluster.control_line("start", names[0])
+    worker.started(run)
+
+
+def test_stop_of_a_majority_runs_the_follower_hook_of_a_pair_with_a_quorum(cluster):
+    """The hook is slow, and needs the quorum at its end."""
+    up = cluster.place / "up"
+    stop = 'test "$(cat up)" = $ZRAFT_NODE || exit 0; sleep 2; zraft kv put stopped yes --timeout 5 && rm up'
+    cluster.ready("--nodes", "3", "--leader-script", "echo $ZRAFT_NODE > up", "--follower-script", stop)
+    node = eventually("the service is up", lambda: up.exists() and up.read_text().strip())
+    done = cluster.run("cluster", "stop", *sorted({"n1", "n2", "n3"} - {node}))
+    assert not up.exists() and "may still be up" not in done.stderr
 
 
 def test_stop_of_a_majority_does_not_warn_in_a_pause_since_the_job_keeps_running(cluster, worker):

@@ -1,9 +1,15 @@
 """Which node ``zraft cluster stop`` stops first, without processes."""
 
+from types import SimpleNamespace
+from unittest.mock import MagicMock, Mock
+
 import pytest
 
+from zraft.cluster import stop_order
 from zraft.cluster.stop_order import ends_quorum, job_first, node_with_job
-from zraft.wire.requests import Status
+from zraft.wire.fitness import Condition
+from zraft.wire.job_stop import Cleanup
+from zraft.wire.requests import Outcome, Reply, Status
 from zraft.wire.script_lease import RunState, ScriptRun
 
 
@@ -51,3 +57,37 @@ def test_job_is_found_on_a_follower():
 )
 def test_node_with_the_job_goes_before_the_given_order(holders, expected):
     assert list(job_first(list("bac"), iter(holders).__next__)) == list(expected)
+
+
+def test_job_with_a_follower_hook_is_found_without_a_stop_grace():
+    standby = status("a", condition=Condition(has_job=True, cleanup=Cleanup.DONE))
+    holder = status("b", condition=Condition(has_job=True, is_holder=True, cleanup=Cleanup.OWED))
+    assert node_with_job({"a": standby, "b": holder}) == "b"
+
+
+@pytest.mark.parametrize(
+    ("hindered", "outcome", "waits", "notes"),
+    [
+        pytest.param({"c": "unheard"}, Outcome.DONE, 1, 0, id="third host is down"),
+        pytest.param({}, Outcome.DONE, 0, 0, id="third host is only out of reach"),
+        pytest.param({"c": "unheard"}, Outcome.DENIED, 0, 1, id="refused"),
+    ],
+)
+def test_job_on_another_host_finishes_if_the_quorum_ends(monkeypatch, hindered, outcome, waits, notes):
+    job = ScriptRun(RunState.RUNS, 1, 0, stop_grace_ms=20_000)
+    answers = {"a": status("a", script=job, hindered=hindered), "b": status("b"), "c": None}
+    wait = Mock(return_value=status("a"))
+    stand_ins = {
+        "rows_of": lambda _: {"b": {"state": "running", "stop_grace_ms": 20_000}},
+        "ask_statuses": lambda _, names, **__: {name: answers[name] for name in names},
+        "ask_nodes": lambda *_, nodes, **__: dict.fromkeys(nodes, Reply(1, outcome)),
+        "ControlClient": MagicMock(),
+        "status_after": wait,
+        "patience_s": lambda _: 1,
+    }
+    for name, stand_in in stand_ins.items():
+        monkeypatch.setattr(stop_order, name, stand_in)
+    settings = SimpleNamespace(nodes=[SimpleNamespace(id=name) for name in answers])
+    said = []
+    with stop_order.stop_order(settings, ["b"], said.append, has_cleanup=False) as names:
+        assert (wait.call_count, len(said), [*names]) == (waits, notes, ["b"])

@@ -97,6 +97,7 @@ ROWS = [
     Row(ADMIN, requests.AssumeStopped(0, "n1")),
     Row(ADMIN, requests.CleanUp(0)),
     Row(ADMIN, requests.JobReload(0, "")),
+    Row(ADMIN, requests.QuorumEnds(0)),
     Row(ADMIN, requests.MembershipChange(0)),
     Row(ADMIN | TOKEN, requests.JoinRequest(0, ("new",), Endpoints("", "", ""))),
     Row(ADMIN, requests.HooksPause(0, paused=False)),

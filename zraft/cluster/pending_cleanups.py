@@ -263,6 +263,11 @@ class CleanupCheck:
         reports = settings_by_node(settings, self._ask_running_nodes(), self._rows)
         self._reports: Mapping[NodeId, Report] = {node: each for node, each in reports.items() if cleanup_hook(each)}
 
+    @property
+    def has_hooks(self) -> bool:
+        """Whether any of the nodes has a cleanup hook of the user."""
+        return bool(self._reports)
+
     def _ask_running_nodes(self) -> drift.Answers:
         listed = [node.id for node in self._settings.nodes]
         running = [node for node, row in self._rows.items() if row["state"] == State.RUNNING and node in listed]

@@ -39,6 +39,7 @@ from zraft.wire.requests import (
     MembershipChange,
     Outcome,
     PastEvents,
+    QuorumEnds,
     Reply,
     StatusRequest,
 )
@@ -101,6 +102,9 @@ class ClientRequests:
                     self._read_release(partial(self._restart_script, client, request))
                 case JobReload():
                     self._reload(client, request)
+                case QuorumEnds():
+                    self._replica.placement.expect_quorum_loss()
+                    self._transport.reply(client, Reply(request.id, Outcome.DONE))
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counters()))
                 case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):

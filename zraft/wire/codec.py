@@ -85,6 +85,7 @@ REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
     58: requests.AssumeStopped,
     59: requests.CleanUp,
     60: requests.JobReload,
+    61: requests.QuorumEnds,
 }
 REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 

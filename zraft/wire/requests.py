@@ -301,6 +301,16 @@ class HooksRestart(msgspec.Struct, frozen=True, array_like=True):
     term: Index = 0
 
 
+class QuorumEnds(msgspec.Struct, frozen=True, array_like=True):
+    """Tells a node that a command is about to end the quorum, so that it gives the job up while it can.
+
+    The job finishes, its cleanup runs, and the node starts none. That lasts for `signals.CLUSTER_STOPS_MS`, so the
+    command repeats the request.
+    """
+
+    id: int
+
+
 class RecentEvents(msgspec.Struct, frozen=True, array_like=True):
     """Asks for the newest events that the node has in memory, so that a late subscriber misses nothing."""
 
@@ -805,6 +815,7 @@ Request = (
     | JobReload
     | JobStopQuery
     | HooksRestart
+    | QuorumEnds
     | CountersRequest
     | VerifyRequest
 )

@@ -8,6 +8,7 @@ from zraft.admin.job.short_grace import resume_note
 from zraft.config.job.definition import Mode
 from zraft.hooks.programs import Program
 from zraft.raft.types import Role
+from zraft.signals import CLUSTER_STOPS_MS
 from zraft.wire.requests import HooksPause, JobStopRequest, Outcome, TransferRequest
 from zraft.wire.script_lease import Finishing
 
@@ -268,3 +269,30 @@ def test_resume_promises_no_move_while_the_node_of_the_job_is_silent():
     cluster.plan("transfer")
     statuses = {node.id: cluster.status(node) for node in cluster.running} | {cluster.first.id: None}
     assert move_at_resume(statuses).endswith(f"once it is known to have stopped on {cluster.first.id}")
+
+
+def expect_quorum_loss(cluster, for_ms):
+    for _ in range(for_ms // 500):
+        for node in cluster.running:
+            node.replica.placement.expect_quorum_loss()
+        cluster.run(500)
+
+
+def test_job_finishes_before_the_quorum_ends_and_returns_if_the_command_is_killed():
+    cluster = Worker()
+    term = cluster.first.term
+    expect_quorum_loss(cluster, 10_000)
+    assert (cluster.graces, cluster.finishing.cause, cluster.first.term) == ([STOP_GRACE_MS], "shutdown", term)
+    cluster.let_job_exit()
+    expect_quorum_loss(cluster, 20_000)
+    assert cluster.starts == (1, 0) and cluster.holders() == []
+    cluster.run(CLUSTER_STOPS_MS)
+    assert sum(cluster.starts) == 2
+
+
+def test_job_keeps_running_in_a_pause_although_the_quorum_ends():
+    cluster = Worker()
+    assert cluster.call(cluster.first, HooksPause(0, True)).outcome == Outcome.DONE
+    term = cluster.first.term
+    expect_quorum_loss(cluster, 2_000)
+    assert (cluster.graces, cluster.first.term) == ([], term)

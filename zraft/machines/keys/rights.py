@@ -81,6 +81,7 @@ REQUESTS: dict[type, Rule] = {
     requests.AssumeStopped: Rule(ADMIN, "stop or start the job"),
     requests.JobReload: Rule(ADMIN, "reload the job"),
     requests.CleanUp: Rule(ADMIN, "stop or start the job"),
+    requests.QuorumEnds: Rule(ADMIN, "stop or start the job"),
     requests.JobStopQuery: Rule(ADMIN, "stop or start the job"),
     requests.BackupRequest: Rule(ADMIN, "save a backup"),
     requests.VerifyRequest: Rule(ADMIN, "compare the nodes"),

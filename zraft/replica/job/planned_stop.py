@@ -17,6 +17,7 @@ from zraft.raft.leader import Leader
 from zraft.raft.transfer import PlannedTransfer
 from zraft.replica.job.consensus import AppliedLog
 from zraft.replica.job.lease_holder import LeaseHolder
+from zraft.signals import CLUSTER_STOPS_MS
 from zraft.wire.fitness import Condition
 from zraft.wire.script_lease import StopCause
 
@@ -30,6 +31,8 @@ class PlannedStop(msgspec.Struct):
     lease: LeaseHolder
     log: Callable[[str, str], None]
     is_shutting_down: bool = False
+    gives_up_until: float | None = None
+    """Until when this node expects that a command ends the quorum; None if it does not."""
     _has_fault: bool = False
     """Whether this node has a fault, such as a failing health check; see `observe`."""
 
@@ -40,9 +43,14 @@ class PlannedStop(msgspec.Struct):
         return role.transfer.planned if isinstance(role, Leader) else None
 
     @property
+    def is_giving_up(self) -> bool:
+        """Whether the job must end before the quorum does. During a pause, it needs no quorum."""
+        return self.gives_up_until is not None and not self.machines.lease_state.paused
+
+    @property
     def cause(self) -> StopCause | None:
         """Why the job must end on this node; None if it may stay."""
-        if self.is_shutting_down:
+        if self.is_shutting_down or self.is_giving_up:
             return StopCause.SHUTDOWN
         if self.machines.lease_state.is_stopped:
             return StopCause.STOP
@@ -70,12 +78,27 @@ class PlannedStop(msgspec.Struct):
         is_unfit = bool(condition.check_failure or condition.link_failure or condition.declines)
         self._has_fault = is_unfit or condition.has_stuck_run  # A job that has survived SIGKILL may never finish.
 
-    def advance(self) -> None:
+    def give_up(self, now: float) -> None:
+        """Have the job end, and keep it down for a few seconds. So it comes back even if the command is killed."""
+        if self.gives_up_until is None:
+            self.log("INFO", "a command is about to end the quorum, so this node runs no job")
+        self.gives_up_until = now + CLUSTER_STOPS_MS
+
+    def expire(self, now: float) -> None:
+        """Undo `give_up` if it was not repeated in time."""
+        if self.gives_up_until is not None and now >= self.gives_up_until:
+            self.log("INFO", "this node may run the job again, if it has a quorum")
+            self.gives_up_until = None
+
+    def advance(self, now: float) -> None:
         """Let the job finish if a stop is planned, or cut its stop short after a fault."""
         if self.scheduler.life.is_finishing and self._has_fault:
             self.lease.cut_stop_short()
         elif self.must_wait and (self.cause is not None or self.scheduler.life.is_finishing):
             self.finish()
+        has_lease = isinstance(self.raft.role, Leader) and self.lease.holds_lease
+        if self.is_giving_up and has_lease and not self.scheduler.life.is_finishing:
+            self.lease.end_term(now)  # The cleanup runs, and the next start needs a new lease, and so a quorum.
 
     def finish(self) -> None:
         """Send the job its stop signal, unless it has got that already. Without a cause, this is a restart."""

@@ -99,6 +99,8 @@ class ScriptStatus(msgspec.Struct):
         """Return the text of `_wait`; None if this leader only waits for the end of the last holder's job."""
         if self.placement.is_cluster_stopping and not self.lease.holds_lease:
             return "its own stop, since the cluster is shutting down"
+        if self.placement.planned_stop.is_giving_up and not self.lease.holds_lease:
+            return "the end of zraft cluster stop, which ends the quorum"
         lease_state = self.machines.lease_state
         retry_wait = retry_text(self.scheduler, now)
         held = lease_state.held
