@@ -153,7 +153,7 @@ def test_stop_of_a_majority_without_the_job_lets_it_finish_and_come_back(cluster
     run = start(cluster, worker)
     names = others(run)[::-1]
     with cluster.sandbox.running("cluster", "stop", *names) as stop:
-        await_progress(stop, run)
+        await_progress(stop, run, "a stop")
         worker.keeps_working(run, CLUSTER_STOPS_MS / 1_000 + 1)
         cluster.run("kv", "put", "task", "done")
         worker.finish(run)

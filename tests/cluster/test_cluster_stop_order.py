@@ -91,3 +91,17 @@ def test_job_on_another_host_finishes_if_the_quorum_ends(monkeypatch, hindered, 
     said = []
     with stop_order.stop_order(settings, ["b"], said.append, has_cleanup=False) as names:
         assert (wait.call_count, len(said), [*names]) == (waits, notes, ["b"])
+
+
+def test_cleanup_that_fails_at_once_is_reported(monkeypatch):
+    holder = status("a", condition=Condition(has_job=True, is_holder=True, cleanup=Cleanup.OWED))
+    failed = status("a", condition=Condition(has_job=True, owes_cleanup=True, cleanup=Cleanup.FAILED))
+    others = {name: status(name) for name in "bc"}
+    monkeypatch.setattr(stop_order, "rows_of", lambda _: {})
+    monkeypatch.setattr(stop_order, "patience_s", lambda _: 1)
+    monkeypatch.setattr(stop_order, "_statuses", Mock(side_effect=[others | {"a": holder}, others | {"a": failed}]))
+    monkeypatch.setattr(stop_order, "_bar_job", lambda _, remaining, __: remaining)
+    monkeypatch.setattr(stop_order, "status_after", lambda *_: failed)
+    said = []
+    with stop_order.stop_order(Mock(), ["b", "c"], said.append, has_cleanup=True):
+        assert "may still be up on a" in said[0]

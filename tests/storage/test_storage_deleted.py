@@ -35,7 +35,7 @@ def move_away(directory):
 @pytest.fixture(params=["with /proc", "without /proc"])
 def storage(request, tmp_path, monkeypatch):
     if request.param == "without /proc":
-        monkeypatch.setattr(procfs, "descriptor_name", lambda _: "")
+        monkeypatch.setattr(procfs, "open_descriptor_link", lambda _: None)
     with closing(OsFileSystem(tmp_path / "data/n1")) as fs, closing(open_log(fs)) as storage:
         storage.write([write(entry(1))])
         yield storage
@@ -55,9 +55,17 @@ def test_write_succeeds_if_a_link_leads_to_the_moved_log(storage, tmp_path):
     storage.write([write(entry(3))])
 
 
-def test_write_needs_no_stat_while_the_kernel_names_the_file(storage, monkeypatch):
+def test_write_needs_no_stat_while_the_kernel_names_the_file(storage, monkeypatch, request):
     with monkeypatch.context() as patch:
         calls = []
         patch.setattr(os.path, "samestat", lambda *files: calls.append(files) or True)
         storage.write([write(entry(2))])
-    assert bool(calls) == (not procfs.descriptor_name(0))
+    assert bool(calls) == (not procfs.is_mounted() or "without" in request.node.name)
+
+
+def test_checked_file_leaves_no_descriptor_open(tmp_path):
+    before = len(os.listdir("/dev/fd"))
+    with closing(OsFileSystem(tmp_path).open("file", create=True)) as file:
+        file.check_in_place()
+        file.check_in_place()
+    assert len(os.listdir("/dev/fd")) == before

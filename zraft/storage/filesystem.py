@@ -77,6 +77,8 @@ class OsFile:
     def __init__(self, fd: int, path: str) -> None:
         self._fd = fd
         self._path = path
+        self._link: int | None = None
+        """The kernel's link to the file, once `check_in_place` has opened it."""
         self._checked_name = ""
         """What the kernel called the file when `check_in_place` last found it at its path."""
 
@@ -131,7 +133,7 @@ class OsFile:
         The kernel's name for the descriptor changes at any removal or rename, so ``stat`` is needed only then. After a
         ``stat``, Linux gives the next write a new timestamp, which makes that write slower.
         """
-        name = procfs.descriptor_name(self._fd)
+        name = self._present_name()
         if name and name == self._checked_name:
             return
         if not os.path.samestat(os.lstat(self._path), os.fstat(self._fd)):
@@ -147,7 +149,18 @@ class OsFile:
         fd = self._fd
         self._fd = -1
         if fd >= 0:
+            if self._link is not None:
+                os.close(self._link)
             os.close(fd)
+
+    def _present_name(self) -> str:
+        """Return what the kernel calls the file now; empty if it does not tell."""
+        if self._link is None:
+            self._link = procfs.open_descriptor_link(self._fd)
+        try:
+            return "" if self._link is None else os.readlink("", dir_fd=self._link)
+        except OSError:
+            return ""
 
     def _named(self, error: OSError) -> OSError:
         """Return the same error with the path of this file."""

@@ -56,12 +56,15 @@ def arguments(pid: int) -> list[str]:
         return []
 
 
-def descriptor_name(descriptor: int) -> str:
-    """Return the present path of a file that this process has open, with a mark if it is deleted; empty if unknown."""
+def open_descriptor_link(descriptor: int) -> int | None:
+    """Open the link that has the present path of an open file, with a mark if that is deleted; None without ``/proc``.
+
+    ``os.readlink("", dir_fd=link)`` reads it, in half the time that the lookup of its path would take.
+    """
     try:
-        return os.readlink(f"/proc/self/fd/{descriptor}")
+        return os.open(f"/proc/self/fd/{descriptor}", getattr(os, "O_PATH", 0) | os.O_NOFOLLOW)
     except OSError:
-        return ""
+        return None
 
 
 def descendants(root: int) -> list[int]:

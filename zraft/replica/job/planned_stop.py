@@ -48,11 +48,17 @@ class PlannedStop(msgspec.Struct):
         return self.gives_up_until is not None and not self.machines.lease_state.paused
 
     @property
+    def must_end_term(self) -> bool:
+        """Whether a node that gives up must release its lease now. The next start then needs a quorum."""
+        has_lease = isinstance(self.raft.role, Leader) and self.lease.holds_lease
+        return self.is_giving_up and has_lease and not self.scheduler.life.is_finishing
+
+    @property
     def cause(self) -> StopCause | None:
         """Why the job must end on this node; None if it may stay."""
-        if self.is_shutting_down or self.is_giving_up:
+        if self.is_shutting_down:
             return StopCause.SHUTDOWN
-        if self.machines.lease_state.is_stopped:
+        if self.machines.lease_state.is_stopped or self.is_giving_up:
             return StopCause.STOP
         if self.transfer is None:
             # The stop hook must find a daemon alive, as at a shutdown.
@@ -90,15 +96,12 @@ class PlannedStop(msgspec.Struct):
             self.log("INFO", "this node may run the job again, if it has a quorum")
             self.gives_up_until = None
 
-    def advance(self, now: float) -> None:
+    def advance(self) -> None:
         """Let the job finish if a stop is planned, or cut its stop short after a fault."""
         if self.scheduler.life.is_finishing and self._has_fault:
             self.lease.cut_stop_short()
         elif self.must_wait and (self.cause is not None or self.scheduler.life.is_finishing):
             self.finish()
-        has_lease = isinstance(self.raft.role, Leader) and self.lease.holds_lease
-        if self.is_giving_up and has_lease and not self.scheduler.life.is_finishing:
-            self.lease.end_term(now)  # The cleanup runs, and the next start needs a new lease, and so a quorum.
 
     def finish(self) -> None:
         """Send the job its stop signal, unless it has got that already. Without a cause, this is a restart."""
