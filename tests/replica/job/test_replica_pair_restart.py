@@ -237,3 +237,16 @@ def test_failed_oneshot_without_a_follower_hook_is_tried_again_at_once():
     assert pair.ask(pair.first).outcome == Outcome.DONE
     pair.run(100)
     assert len(pair.leases()) == runs + 1
+
+
+def test_follower_hook_runs_before_the_quorum_ends_and_its_node_keeps_leading():
+    """Another leader might be out of the command's reach, and would start the service."""
+    pair = Pair()
+    node = pair.first
+    node.guard.cleaning = True
+    before = len(node.guard.orders)
+    for _ in range(20):
+        node.replica.placement.expect_quorum_loss()
+        pair.run(500)
+    assert [each for each in node.guard.told[before:] if each != "leader_changed"] == ["follower"]
+    assert pair.led() is node and len(pair.leases()) == 1

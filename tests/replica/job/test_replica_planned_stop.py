@@ -285,7 +285,7 @@ def test_job_finishes_before_the_quorum_ends_and_returns_if_the_command_is_kille
     assert (cluster.graces, cluster.finishing.cause, cluster.first.term) == ([STOP_GRACE_MS], "stop", term)
     cluster.let_job_exit()
     expect_quorum_loss(cluster, 20_000)
-    assert cluster.starts == (1, 0) and cluster.holders() == []
+    assert (cluster.starts, cluster.holders(), cluster.first.term) == ((1, 0), [], term + 1)
     cluster.run(CLUSTER_STOPS_MS)
     assert sum(cluster.starts) == 2
 
