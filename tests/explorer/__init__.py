@@ -17,7 +17,10 @@ off. With the mode ``any``, the leader hook may exit with 0 and leave a daemon. 
 
 - The daemon gets no signal before the follower hook has ended, or has used up its timeout and grace period. Until the
   daemon is gone, no notice is sent, no success is reported, and no other hook starts (step 12).
-- A leader's wait lasts exactly the handover time from the last "may be up", and has no end after a failure (step 11).
+- A leader's wait lasts exactly the handover time from the first later election or the last "may be up", and a shorter
+  time from its own election (step 3). It has no end after a failure (step 11).
+- That holds too if an earlier process or a third node has heard of the failure (`Bounds.node_restarts`). A node that has
+  known for a second that the job is down still knows that after a restart (step 15).
 - The wait ends at once when the leader hears of a successful retry, a reboot or the operator's word (step 10). A
   failed follower hook is tried again.
 - The one overlap allowed is the limit of step 11: the follower hook has failed, no process of the job is left, and
@@ -69,8 +72,8 @@ host loses power and may boot. With a power-off hook, it also freezes and may re
 **Branches left out.** The tests of `zraft.hooks` and `zraft.replica` have these:
 
 - Removed members, clean stops, and proposals that the core refuses. The simulator draws these.
-- What a restarted node reads of its earlier leases and pending cleanups; and notices that come with a vote request.
-- A job without a mode; stop hooks and notification hooks; a run without a lease; retries of a failed cleanup that are
+- What a restarted node reads of its earlier leases and pending cleanups; a lost file of step 15; and notices that come with a vote request.
+- Stop hooks and notification hooks; a run without a lease; retries of a failed cleanup that are
   given up. A reload that ends the blocking of a follower hook, which the simulator draws.
 - A hook that cannot be started or has a process that escapes or survives SIGKILL; a cleanup that is interrupted, or
   killed before a pause.

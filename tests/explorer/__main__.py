@@ -23,6 +23,7 @@ def main() -> int:
     parser.add_argument("--operator", action="store_true", help="the operator may assume that the job is stopped")
     parser.add_argument("--reloads", type=int, default=0, help="how often a host may get its other job")
     parser.add_argument("--change", type=Change, choices=Change, default=Change.GRACE, help="how the new job differs")
+    parser.add_argument("--node-restarts", type=int, default=0, help="how often a node may restart after a failed stop")
     given = parser.parse_args()
     form = LONG if given.long else SHORT
     chosen = Bounds(
@@ -40,6 +41,7 @@ def main() -> int:
         has_operator=given.operator,
         reloads=given.reloads,
         change=given.change,
+        node_restarts=given.node_restarts,
     )
     for bounds in [chosen] if given.mode else form:
         began = time.process_time()

@@ -3,7 +3,7 @@
 Its *service* is up from the start of the leader hook until a follower hook has succeeded, or the host is off. The job
 is *in effect* while the service is up, or a process of the leader hook is left. "Script" in a name means a hook.
 
-The host checks steps 10 to 12 of the proof against its own record of what has happened, and not against what the node
+The host checks steps 10 to 12 and 15 of the proof against its own record of what has happened, and not against what the node
 says of itself. An *objection* names the rule that was broken.
 """
 
@@ -23,6 +23,7 @@ from zraft.hooks.running.guard_reports import Ended, Exited
 from zraft.raft.types import NodeId, Term
 from zraft.wire.fitness import Condition
 from zraft.wire.job_stop import Cleanup
+from zraft.wire.last_stop import LastStop
 from zraft.wire.script_lease import NO_SECRET, Notice, ScriptLease
 
 
@@ -39,11 +40,12 @@ class Heartbeat(NamedTuple):
 
 
 class Doubt(NamedTuple):
-    """What a process has heard against the end of the other host's job."""
+    """What a node has heard against the end of the other host's job."""
 
     term: Term = 0
     up_at: float = -inf
     has_failure: bool = False
+    """This outlasts the process."""
 
 
 class BlockingHost(Host):
@@ -67,6 +69,9 @@ class BlockingHost(Host):
         self._rebooted_term: Term = 0
         self._has_cleanup_ended = False
         """Whether a follower hook has ended, or timed out, since the leader hook has started."""
+        self._doubt = Doubt()
+        self._stored_down_term: Term = 0
+        """The newest lease whose job a process has known for a second to be down."""
         self._begin_records()
         super().__init__(settings)
 
@@ -74,9 +79,12 @@ class BlockingHost(Host):
         """Forget what only a process of the node knows."""
         self._elected_at = inf
         """When this node last learned of a new term."""
-        self._doubt = Doubt()
-        self._down_term: Term = 0
-        """The newest lease of the other host of which this process has heard that its job is down."""
+        self._succeeded = (0, inf)
+        """The term of the last lease, and when this process first learned of a later term."""
+        self._doubt = self._doubt._replace(up_at=-inf)
+        self._is_doubt_remembered = self._doubt.has_failure
+        self._down_term = self._stored_down_term
+        """The newest lease of the other host of which this process knows that its job is down."""
         self._word_term: Term = 0
         """The lease of this host for which this process has the operator's word."""
         self._last_cleanup: bool | None = None
@@ -93,6 +101,12 @@ class BlockingHost(Host):
         """End the node without notice."""
         self._begin_records()
         super().crash()
+
+    def restart(self) -> None:
+        """End the node without notice, and start it again."""
+        self.crash()
+        self.settle()
+        self.start()
 
     def crash_guard(self) -> None:
         """End the guard. The keeper of a parked run kills the daemon at once."""
@@ -126,6 +140,8 @@ class BlockingHost(Host):
             self._elected_at = self._now_ms
         self._newest_term = max(self._newest_term, term)
         super().learn(term, leader, log)
+        if (lease := self._earlier_lease) is not None and lease.term != self._succeeded[0]:
+            self._succeeded = lease.term, self._now_ms
 
     def hear(self, heartbeat: Heartbeat) -> None:
         """Deliver a report of the other node, as `Replica` does."""
@@ -158,10 +174,21 @@ class BlockingHost(Host):
         if held is not None and sign.term in (0, held.lease.term):
             self._note_doubt(held.lease.term, sign.failure)
 
+    def hear_relayed(self, failure: Notice) -> None:
+        """Deliver the report of a third node, which has heard the other host's guard tell a failure."""
+        assert self.node is not None, "the node is down"
+        lease = self._earlier_lease
+        if lease is None or lease.term != failure.term:
+            return
+        self.node.lease.last_holder.relayed(LastStop(lease.term, lease.released_hash, failure.failure), self._now_ms)
+        doubt = self._doubt if self._doubt.term == lease.term else Doubt(lease.term)
+        self.reached |= set() if doubt.has_failure else {Situation.RELAYED_FAILURE}
+        self._doubt = doubt._replace(has_failure=True)
+
     def hear_operator(self, node: NodeId, term: Term) -> None:
         """Deliver the operator's word that the job of a lease is down, as `Placement` does."""
         assert self.node is not None, "the node is down"
-        self.node.lease.last_holder.assume_stopped(node, term)
+        self.node.lease.last_holder.assume_stopped(node, term, self._now_ms)
         lease = self._earlier_lease
         if node != self.node.raft.id and lease is not None and lease.term == term:
             self.reached |= {Situation.WORD} if self._doubt.has_failure else set()
@@ -201,6 +228,8 @@ class BlockingHost(Host):
     def tick(self) -> None:
         """Let a second pass, and kill a daemon that has outlasted its grace period."""
         super().tick()
+        if self.node is not None and not self.is_frozen:
+            self._stored_down_term = self._down_term
         if self.script is not None and self.script.order["event"] == "follower" and self.script.reason:
             self.has_failed_stop = self.has_service
         if self.parked is not None and self._now_ms >= self.parked.kill_at:
@@ -241,6 +270,11 @@ class BlockingHost(Host):
         return self.node.raft.proposal is None and self.node.lease.last_holder.doubted is not None
 
     @property
+    def has_heard_failure(self) -> bool:
+        """Whether the node has heard that a stop has failed on the other host."""
+        return self._doubt.has_failure
+
+    @property
     def heartbeat(self) -> Heartbeat | None:
         """What the node reports now; None if it is silent."""
         if self.node is None or self.is_frozen:
@@ -259,7 +293,9 @@ class BlockingHost(Host):
 
     def _note_doubt(self, term: Term, failure: str) -> None:
         had_failure = self._doubt.term == term and self._doubt.has_failure
-        self._doubt = Doubt(term, self._now_ms, had_failure or bool(failure))
+        assert self.node is not None, "the node is down"
+        is_down = term in (self._down_term, self.node.lease.notices.shown)  # Then a failure is outdated.
+        self._doubt = Doubt(term, self._now_ms, had_failure or (bool(failure) and not is_down))
 
     def _cleanup_ended(self, *, has_succeeded: bool) -> None:
         self._has_cleanup_ended = True
@@ -306,6 +342,8 @@ class BlockingHost(Host):
         free_from = self.node.lease.free_from()
         is_own = lease.node == self.node.raft.id
         if (self._own_down if is_own else self._down_term) >= lease.term:
+            is_remembered = self._is_doubt_remembered and self._stored_down_term == lease.term
+            self.reached |= {Situation.REMEMBERED_STOP} if is_remembered else set()
             return "it waits for a job that it knows to be down" if free_from > self._now_ms else ""
         if self.node.lease.last_holder.is_down:
             return ""  # If that is wrong, the search finds the overlap.
@@ -318,9 +356,11 @@ class BlockingHost(Host):
         assert self.node is not None, "the node is down"
         doubt = self._doubt if self._doubt.term == lease.term else Doubt()
         if doubt.has_failure:
-            self.reached |= {Situation.BLOCK}
+            self.reached |= {Situation.REMEMBERED_FAILURE if self._is_doubt_remembered else Situation.BLOCK}
             return "time ends its wait after a failure" if free_from < inf else ""
-        expires_at = max(self._elected_at, doubt.up_at) + lease.handover_ms
+        settings = self.node.scheduler.settings
+        report_ms = min(lease.handover_ms, settings.yield_after_ms + settings.grace_ms)
+        expires_at = max(max(self._succeeded[1], doubt.up_at) + lease.handover_ms, self._elected_at + report_ms)
         if free_from < expires_at:
             return "its wait ends before the other host has been silent for the handover time"
         may_block = self._settings.has_power_off or self.node.lease.unbounded_holder is not None
@@ -344,6 +384,8 @@ class BlockingHost(Host):
             self.reached |= {Situation.END_OF_BLOCK}
         if by is Situation.WAIT and self._doubt.term == term and self._doubt.up_at > self._elected_at:
             self.reached |= {Situation.LONGER_WAIT}
+        if by is Situation.WAIT and self._succeeded[1] < self._elected_at:
+            self.reached |= {Situation.SHORTER_WAIT}
 
     # -- the guards ----------------------------------------------------------------------------------------------------
 

@@ -24,6 +24,8 @@ from zraft.hooks.running.guard_reports import Ended, GuardReport, Released, Skip
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.types import EntryId, EntryKind, NodeId, Role, Term
 from zraft.replica.job.lease_holder import LeaseHolder
+from zraft.replica.job.stop_memory import StopMemory
+from zraft.wire.last_stop import LastStop
 from zraft.wire.script_lease import LeaseState, Notice, StopCause
 
 TICK_MS = 1_000
@@ -89,6 +91,16 @@ class Situation(StrEnum):
     """A leader hears that the job is down although the follower hook has failed, as after a reboot."""
     WORD = "word"
     """The operator's word ends a leader's wait."""
+    REMEMBERED_FAILURE = "remembered failure"
+    """A leader blocks for a failure of which only an earlier process of its node has heard."""
+    RELAYED_FAILURE = "relayed failure"
+    """A leader hears of a failure only from a third node."""
+    REMEMBERED_STOP = "remembered stop"
+    """A leader knows from an earlier process of its node that the job is down."""
+    SHORTER_WAIT = "shorter wait"
+    """A leader takes over by time, which has counted from an earlier election than its own."""
+    FINISH_AFTER_PAUSE = "finish after a pause"
+    """A job finishes at the end of a pause in which another term has begun."""
     LONGER_WAIT = "longer wait"
     """A leader takes over by time, which has counted from a sign of life after its election."""
     # A leader hook that has left a daemon is parked: for the node's order of a cleanup, or for the guard's reason.
@@ -256,6 +268,8 @@ class Host:
         self._reports: list[GuardReport] = []
         self._queues: list[RunQueue] = []
         """The queue of each guard that still works, oldest first."""
+        self.last_stop: LastStop | None = None
+        """What the node has stored."""
         self.node: Node | None = None
         self.start()
 
@@ -461,6 +475,10 @@ class Host:
         """Send a notice. The search delivers it at any later time, or never."""
         self.notices |= {notice}
 
+    def store(self, stop: LastStop | None) -> None:
+        """Keep this for the node's next process."""
+        self.last_stop = stop
+
     def log(self, level: str, text: str) -> None:
         """Drop a line of the log; a trace has the events."""
 
@@ -567,6 +585,7 @@ class Node:
             guard=host,
             draw_secret=self._draw_secret,
             log=host.log,
+            memory=StopMemory(self.raft, host.last_stop, host.store),
         )
 
     @property
@@ -589,7 +608,11 @@ class Node:
         elif self.lease.is_retiring and self.scheduler.can_finish:
             self.lease.finish(StopCause.CHANGE)
             self._host.reached |= {Situation.FINISH_FOR_RELOAD}
-        self.lease.advance(self._host.now_ms(), may_start=True, may_restart=not self.is_leaving)
+        elif self.lease.has_outlived_pause and self.scheduler.can_finish:
+            self.lease.finish(StopCause.TRANSFER)
+            self._host.reached |= {Situation.FINISH_AFTER_PAUSE}
+        may_restart = not (self.is_leaving or self.lease.has_outlived_pause)
+        self.lease.advance(self._host.now_ms(), may_start=True, may_restart=may_restart)
         if not (self.scheduler.life.is_finishing or self.scheduler.life.awaits_restart):
             self.is_leaving = False
         # If this turn has proposed a lease after that of the other host, the wait for that host has ended.

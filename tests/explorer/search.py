@@ -64,6 +64,11 @@ class Bounds(NamedTuple):
     """How often a host may get its other job. A second reload there calls the first off, or changes the job back."""
     change: Change = Change.GRACE
     """How the new job differs."""
+    node_restarts: int = 0
+    """How often a node that has heard of a failed stop may restart, without using up a fault.
+
+    A third node may then also pass a failure on.
+    """
     purpose: tuple[Situation, ...] = ()
     """What the search must reach."""
 
@@ -92,6 +97,14 @@ _FINISHED_RELOADS = Situation.FINISH_FOR_RELOAD, Situation.RELOAD_IN_PLANNED_STO
 _BLOCKS = Situation.BLOCK, Situation.REPAIRED_STOP, Situation.END_OF_BLOCK, *_CLEAN_STOPS
 DAEMON = Bounds(Mode.ANY, ticks=0, faults=0, terms=2, blocks=True, begins_with_election=True)
 """The default pair of hooks, from the election of its holder's successor on. The searches add ticks and faults."""
+FAILED_STOP = DAEMON._replace(
+    mode=Mode.ONESHOT,
+    ticks=2,
+    terms=3,
+    node_restarts=1,
+    purpose=(Situation.REMEMBERED_FAILURE, Situation.RELAYED_FAILURE, Situation.END_OF_BLOCK),
+)
+"""A node restarts while the follower hook of the other has timed out, and then leads again."""
 RELOAD = Bounds(Mode.SERVICE, ticks=0, faults=0, terms=2, reloads=1)
 """A service that gets a new job. The searches add ticks, faults and commands."""
 SHORT = (
@@ -124,6 +137,8 @@ SHORT = (
     DAEMON._replace(ticks=2, has_operator=True, purpose=(Situation.WORD, Situation.EXCUSE)),
     Bounds(Mode.ANY, ticks=0, faults=1, terms=2, stops=1, blocks=True, purpose=(*_STOPS, Situation.BLOCK)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, terms=2, blocks=True, purpose=(*_FAULTS, *_CLEAN_STOPS, Situation.BLOCK)),
+    FAILED_STOP,
+    Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, finishes=0, purpose=(Situation.FINISH_AFTER_PAUSE,)),
     RELOAD._replace(ticks=3, purpose=(*_RELOADS, *_HANDOVERS)),
     RELOAD._replace(faults=1, purpose=(*_RELOADS, *_DISTURBED_RELOADS)),
     RELOAD._replace(reloads=2, change=Change.NO_FOLLOWER, purpose=(*_RELOADS, Situation.CALLED_OFF)),
@@ -151,6 +166,8 @@ LONG = (
     Bounds(Mode.ONESHOT, ticks=2, faults=1, terms=2, power_off="block", purpose=(*_CLEAN_STOPS, *_POWER_OFFS)),
     Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, power_off="wait", purpose=(*_POWER_OFFS, Situation.WAIT)),
     DAEMON._replace(ticks=5, purpose=(*_PARKED, *_BLOCKS, Situation.LONGER_WAIT)),
+    FAILED_STOP._replace(ticks=3, purpose=(Situation.REMEMBERED_STOP,)),
+    FAILED_STOP._replace(ticks=4, node_restarts=0, purpose=(Situation.SHORTER_WAIT,)),
     DAEMON._replace(faults=2, purpose=(*_FAULTS, Situation.PARKED_BY_CRASH, Situation.EXCUSE, Situation.END_OF_BLOCK)),
     DAEMON._replace(ticks=2, faults=1, purpose=(*_PARKED, *_BLOCKS, *_FAULTS, Situation.EXCUSE)),
     DAEMON._replace(ticks=2, terms=3, has_operator=True, purpose=(*_BLOCKS, Situation.WORD)),
@@ -193,6 +210,8 @@ class World(NamedTuple):
     """How many planned stops are left."""
     reloads: int
     """How many reloads are left."""
+    node_restarts: int
+    """How many restarts of a node are left."""
     term: Term = 0
     """The newest term."""
     leader: int = 0
@@ -290,7 +309,8 @@ class _Search:
 
     def _first_world(self) -> World:
         """Return the state in which the search begins."""
-        world = World((0, 0), self._bounds.ticks, self._bounds.faults, self._bounds.finishes or 0, self._bounds.reloads)
+        bounds = self._bounds
+        world = World((0, 0), bounds.ticks, bounds.faults, bounds.finishes or 0, bounds.reloads, bounds.node_restarts)
         if not (self._bounds.is_holder_lost or self._bounds.begins_with_election):
             return world
         for wanted in ("wins term 1", "its lease is committed"):
@@ -389,6 +409,9 @@ class _Search:
         # Only the power-off hook also asks what a node has heard before and after its wait.
         if view.service.is_waiting or (self._bounds.power_off is not None and not view.is_holder):
             yield from self._messages(world, host, other)
+        if world.node_restarts and view.service.has_heard_failure:
+            spent = world._replace(node_restarts=world.node_restarts - 1)
+            yield host, "the node restarts", self._at(spent, host, ("restart",))
         if self._bounds.has_operator:
             yield from self._steps_of_operator(world, host, view)
 
@@ -412,6 +435,8 @@ class _Search:
         for sign in sorted(other.service.signs, key=lambda each: (each.term, each.failure)):
             text = f"hears the other guard: {sign.failure or 'still stopping'}"
             yield host, text, self._at(world, host, ("hear_guard", sign))
+            if sign.failure and self._bounds.node_restarts:
+                yield host, "hears of the failure from a third node", self._at(world, host, ("hear_relayed", sign))
         for each in sorted(other.service.heartbeats):
             text = f"hears a report of term {each.term}: cleanup {each.cleanup}"
             yield host, text, self._at(world, host, ("hear", each))

@@ -6,12 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from tests.explorer.host import Host, Situation, settings_of
-from tests.explorer.search import DAEMON, SHORT, Bounds, explore
+from tests.explorer.search import DAEMON, FAILED_STOP, SHORT, Bounds, explore
 from zraft.config.job.definition import Mode
 from zraft.hooks.guard.run_queue import RunQueue
 from zraft.replica.job.last_holder import LastHolder
 from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.replica.job.power_off import PowerOff
+from zraft.replica.job.stop_memory import StopMemory
 from zraft.wire.job_stop import Stop
 from zraft.wire.script_lease import Claim, Pause, entry_data
 
@@ -112,6 +113,16 @@ def test_daemon_that_is_not_parked_gives_the_shortest_trace(monkeypatch: pytest.
 def test_failure_that_does_not_block_gives_the_shortest_trace(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LastHolder, "failure", "")
     assert explore(DAEMON._replace(faults=1)).trace[-1].endswith("but time ends its wait after a failure")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("owner", "method", "event"), [(StopMemory, "save", "the node restarts"), (LastHolder, "relayed", "a third node")]
+)
+def test_failure_that_is_not_stored_or_not_passed_on_is_found(monkeypatch, owner, method, event) -> None:
+    monkeypatch.setattr(owner, method, lambda *arguments: None)
+    trace = explore(FAILED_STOP).trace
+    assert event in " ".join(trace) and trace[-1].endswith("but time ends its wait after a failure")
 
 
 def test_power_off_that_is_due_at_once_gives_the_shortest_trace(monkeypatch: pytest.MonkeyPatch) -> None:

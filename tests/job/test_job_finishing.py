@@ -6,7 +6,6 @@ import pytest
 
 from tests.replica.finishing_situations import draining, exited, later, stopping, with_stop_grace, without_successor
 from zraft.admin.job.history import job_runs, why_ended
-from zraft.admin.job.short_grace import removal_note
 from zraft.admin.observe.findings import Level
 from zraft.admin.observe.verdict import judge
 from zraft.cli.job import status
@@ -109,12 +108,6 @@ def test_stop_ends_the_leadership_only_with_the_run(is_called_off, of_term, of_r
         service.call(node, JobStopRequest(0, False))
     exited(service)
     assert (why(), endings(service)[0]) == (of_term, of_run)
-
-
-@pytest.mark.parametrize(("stop_grace_ms", "noted"), [(0, []), (300_000, ["n1"])])
-def test_removal_advises_a_drain_only_for_a_job_with_a_stop_grace(stop_grace_ms, noted):
-    statuses = with_stop_grace(stop_grace_ms).statuses()
-    assert [name for name, each in statuses.items() if "member drain" in removal_note(each)] == noted
 
 
 def test_shutdown_does_not_wait_for_a_job_that_has_survived_sigkill():

@@ -77,7 +77,10 @@ def test_way_out_is_shown_only_after_a_failure_or_for_a_long_silence(waiting, ho
     statuses = with_lease(waiting, power_off=holder, free_in_ms=None)
     assert text in said(statuses)
     assert (WAY_OUT in said(statuses), WAY_OUT in handover_note(statuses)) == (has_way_out, has_way_out)
-    assert "may still run on n1" in awaited_holder_warning(statuses, ["n1"])
+    is_asked = holder.state == HolderState.POWER_OFF_FAILED or not (
+        holder.failure or holder.state == HolderState.STOPPING
+    )
+    assert ("may still run on n1" in awaited_holder_warning(statuses, ["n1"])) is is_asked
 
 
 @pytest.mark.parametrize(("left_ms", "has_way_out"), [(60_000, True), (8_000, False)])

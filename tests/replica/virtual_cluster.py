@@ -39,6 +39,7 @@ from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Difference
 from zraft.wire.events import Event, Publisher
 from zraft.wire.generations import UNMARKED, Mark
+from zraft.wire.last_stop import LastStop
 from zraft.wire.requests import Batch, Commands, OpenSession, Outcome, Queries, Reply, Status
 
 ELECTION_MS = (500, 1_000)
@@ -83,6 +84,8 @@ class VirtualNode:
         """Its log: level and line."""
         self.differences: list[Difference] = []
         """What its data directory says of them, as the event file does."""
+        self.last_stop: LastStop | None = None
+        """What its file about the job's last stop has."""
 
     def start(self, before_replay: Callable[[], None] = lambda: None, runs: PreviousRuns = NO_RUNS) -> None:
         self.boot_id += 1
@@ -114,7 +117,9 @@ class VirtualNode:
         )
         recovered = start_from(storage, self.machines.restore, lambda line: self.lines.append(("ERROR", line)))
         mark = generation_file.read(self.fs, Mark.decode) or UNMARKED
-        stored = Stored(self.machines, recovered, mark=mark, differences=self.differences, runs=runs)
+        stored = Stored(
+            self.machines, recovered, mark=mark, differences=self.differences, runs=runs, last_stop=self.last_stop
+        )
         environment = Environment(
             Clock(cluster),
             Random(cluster.random.getrandbits(64)),
@@ -125,6 +130,7 @@ class VirtualNode:
             publisher=self.publisher,
             host=self,
             log=lambda level, line: self.lines.append((level, line)),
+            store_last_stop=lambda stop: setattr(self, "last_stop", stop),
             export=lambda make: cluster.export(make),  # noqa: PLW0108 - tests replace it
         )
         self.replica = Replica(options, stored, environment, self.scheduler)
@@ -184,7 +190,7 @@ class VirtualNode:
     def wipe(self) -> None:
         """Delete the data directory, as if the disk was replaced."""
         assert not self.up
-        self.fs, self.differences = CrashFS(), []
+        self.fs, self.differences, self.last_stop = CrashFS(), [], None
 
     @property
     def role(self) -> Role:

@@ -7,26 +7,30 @@ from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.previous_runs import NO_RUNS
 from zraft.hooks.programs import Program
 from zraft.hooks.restart_policy import OnFailure
+from zraft.wire.requests import DrainRequest, Outcome
 from zraft.wire.script_lease import NO_SECRET, Notice
 
 PAIR = {
     "leader": Program(("/start",), 30_000, Mode.ONESHOT),
     "follower": Program(("/stop",), 5_000, on_failure=OnFailure.RETRY),
 }
+LONG_MS = 40_000
+"""More than three lease waits."""
 HOOK = {"power_off": Program(("/off",), 20_000)}
 
 
 class Hosts(VirtualCluster):
     """n1 runs the service."""
 
-    def __init__(self, count=3, *, blocks=True, without_hook=(), pair=PAIR):
-        super().__init__(count, script_lease=True)
+    def __init__(self, count=3, *, blocks=True, without_hook=(), pair=PAIR, spares=0):
+        super().__init__(count, script_lease=True, spares=spares)
         self.pair = pair
-        standbys = self.ids[1:]
+        standbys = self.ids[1:count]
         self.checks = dict.fromkeys(standbys, CheckResult(failure="exit code 1", is_required=True))
         for id in self.ids:
             self.options[id] = {"hooks": {"must_power_off": blocks}}
-            self.boot(id, has_hook=id not in without_hook)
+            if id not in self.spares:
+                self.boot(id, has_hook=id not in without_hook)
         self.until(lambda: self.starts == ["n1"], "n1 starts the service")
         self["n1"].guard.leader_ends(0)
         self["n1"].turn()
@@ -49,6 +53,7 @@ class Hosts(VirtualCluster):
         return [
             (node.id, order)
             for node in self.nodes.values()
+            if node.boot_id
             for order in node.guard.orders
             if order.get("event") == event
         ]
@@ -87,3 +92,23 @@ class Hosts(VirtualCluster):
 
     def view(self):
         return self.status(self.led()).script_lease.power_off
+
+
+def blocking_pair(count=3, on_failure=OnFailure.BLOCK, timeout_ms=5_000, spares=0):
+    """Return hosts without a power-off hook."""
+    pair = {"leader": Program(("/start",)), "follower": Program(("/stop",), timeout_ms, on_failure=on_failure)}
+    return Hosts(count, without_hook=[f"n{number + 1}" for number in range(count)], pair=pair, spares=spares)
+
+
+def drain(hosts):
+    assert hosts.call(hosts.led(), DrainRequest(0, "n1", True)).outcome == Outcome.DONE
+    return hosts.led(other_than="n1")
+
+
+def blocked(hosts):
+    """Let the follower hook of n1 fail at a handover; return the next leader."""
+    hosts["n1"].guard.failing = ("follower",)
+    leader = drain(hosts)
+    hosts.run(LONG_MS)
+    assert hosts.starts == ["n1"]
+    return leader

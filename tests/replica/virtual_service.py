@@ -2,6 +2,7 @@
 
 from tests.replica.virtual_cluster import VirtualCluster
 from zraft.admin.observe.verdict import judge
+from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.programs import Program
 from zraft.hooks.restart_policy import OnFailure
@@ -12,9 +13,10 @@ REQUIRED = FAILS | {"is_required": True}
 
 
 class Service(VirtualCluster):
-    def __init__(self, *priorities, seed=0, checks=None, failing=(), on_failure=OnFailure.RETRY, **raft):
+    def __init__(self, *priorities, seed=0, checks=None, failing=(), on_failure=OnFailure.RETRY, mode=Mode.ANY, **raft):
         super().__init__(len(priorities), seed, script_lease=True, snapshot_bytes=1 << 10)
         self.programs |= {each: Program((each,), on_failure=on_failure) for each in ("follower", "leader_changed")}
+        self.programs["leader"] = Program(("/leader",), mode=mode)
         self.options = {id: {"raft": {"priority": each, **raft}} for id, each in zip(self.ids, priorities, strict=True)}
         self.checks = {id: CheckResult(**result) for id, result in (checks or {}).items()}
         for id in self.ids:

@@ -18,7 +18,6 @@ import typer
 from zraft.admin.job.handover import move_at_resume
 from zraft.admin.job.power_offs import PowerOff
 from zraft.admin.job.reread import reread_everywhere
-from zraft.admin.job.short_grace import resume_note
 from zraft.admin.observe import drift
 from zraft.admin.observe.leader import Leader, find_leader
 from zraft.admin.observe.roles import resolve_role
@@ -399,11 +398,11 @@ def _set_paused(paused: bool, config_file: ConfigFile, timeout: float, as_json: 
     note_which(config, config_file)
     # Before a resume, all nodes read their env_file again. This has a note on each node that has not.
     reread_notes = [] if paused else reread_everywhere(config, timeout)
-    statuses = {} if paused else ask_all(config)[1]  # A resume may move the job, and deny it its stop grace.
+    statuses = {} if paused else ask_all(config)[1]  # A resume may move the job.
     with Client(config, timeout_s=timeout) as client:
         set_state = client.pause_hooks if paused else client.resume_hooks
         set_state()
-    for line in (*reread_notes, *filter(None, map(resume_note, statuses.values()))):
+    for line in reread_notes:
         print_note(line)
     text = _PAUSED if paused else "hooks are active"
     print(json.dumps({"paused": paused}) if as_json else text)

@@ -16,7 +16,7 @@ import zmq
 from zraft import config as configuration
 from zraft.admin.observe.roles import resolve_role, resolve_roles
 from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout, Timeout, Yes
-from zraft.cli.common.removal import MemberCleanups, confirm, stop_job_first
+from zraft.cli.common.removal import MemberCleanups, confirm, note_remaining_wait
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, config_to_change, find_config, load_config
 from zraft.cli.common.terminal import Line, grid, text_or_dash
@@ -184,10 +184,10 @@ def remove(
     After zraft hooks pause, the job can keep running on an unreachable member. To remove that member, confirm that its
     host is off: type yes, or pass --yes.
 
-    The job first moves to another member. If its follower hook fails, your service may still be up, so the removal
-    needs your confirmation too. With --yes, the removal goes on even if the job cannot move.
+    The job's node first stops the job, and the command waits for that. If its follower hook has failed, the removal is
+    refused, also with --yes, until that hook succeeds or you run zraft job start --assume-stopped NODE.
 
-    Exit code 2: one of the nodes is not a member; none is removed.
+    Exit code 2: one of the nodes is not a member, or its stop has failed; none is removed.
     """
     config = config_to_change(config_file)
     nodes = resolve_roles(config, nodes)
@@ -197,13 +197,13 @@ def remove(
         cleanups = MemberCleanups(config, nodes)
         question = ". ".join(filter(None, (cleanups.warn_before(yes=yes), warning)))
         later_warning, await_job_end = confirm(config, members, nodes, question, yes=yes)
-        stop_job_first(config, members, nodes, yes=yes)
-        show(client.members.remove(*nodes), as_json=as_json)
+        show(client.members.remove(*nodes, on_note=print_note), as_json=as_json)
     await_job_end()
     cleanups.warn_after()
     if later_warning:
         print(later_warning, file=sys.stderr)
     _note_secret(config, nodes)
+    note_remaining_wait(config, nodes)
 
 
 def _note_secret(config: Config, removed: Sequence[NodeId]) -> None:
@@ -263,8 +263,6 @@ def replace(
         members = _check_members(client, [old], replaced_by=new)
         # With NEW, the removal of OLD happens later, when NEW has caught up.
         confirm(config, members, [old], yes=yes, is_later=new is not None)
-        if new is not None:
-            stop_job_first(config, members, [old], yes=yes)
         if must_start_new:
             endpoints = resize.start(config, new, patience_s(config)).endpoints
             print(f"zraft: note: once {new} is a voter, stop {old} with: zraft cluster remove {old}", file=sys.stderr)

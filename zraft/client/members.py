@@ -28,7 +28,9 @@ from zraft.wire.requests import (
     StatusRequest,
 )
 lazy from zraft.client.observe import ready_wait
-lazy from zraft.client.observe.finish_watch import stop_grace_s
+lazy from zraft.client.observe.finish_watch import PROGRESS_EVERY_S, stop_grace_s
+
+FIRST_NOTE_S = 1.0
 
 
 class MembersClient:
@@ -90,18 +92,19 @@ class MembersClient:
         """Make learners voters, all in one change."""
         return self._ask(MembershipChange(0, promote=nodes))
 
-    def remove(self, *nodes: NodeId) -> Members:
+    def remove(self, *nodes: NodeId, on_note: Callable[[str], object] | None = None) -> Members:
         """Remove members, all in one change. If the leader is among them, it transfers leadership.
 
-        First `drain` the job's node with `wait`. Otherwise the job gets no stop grace, and starts elsewhere even if its
-        follower hook fails.
+        The job's node first stops the job, and the call waits for that, beyond the client's `timeout_s`. If the stop
+        has failed there, this raises `InvalidRequest`, and so do `renew` and `replaces`. Your function `on_note` gets
+        the progress of a long stop.
 
         If a member ran the job during `pause_hooks` and no longer answers, the job may still be running.
         If you name that member in `remove`, in `renew`, or as `replaces`, zraft assumes that its host is off. Unlike
         the commands, these calls do not ask you to confirm that. So power the host off first, or two copies of the
         job can run.
         """
-        return self._ask(MembershipChange(0, remove=nodes))
+        return self._ask(MembershipChange(0, remove=nodes), on_note)
 
     def renew(self, *nodes: NodeId) -> Members:
         """Make members that have lost their data learners again; members that have their data stay as they are."""
@@ -150,18 +153,24 @@ class MembersClient:
         self._send(DrainRequest(0, node, False))  # False ends the drain.
         return self.list()
 
-    def _ask(self, request: MembersRequest | MembershipChange) -> Members:
-        members = read_result(self._send(request), Members)
+    def _ask(
+        self, request: MembersRequest | MembershipChange, on_note: Callable[[str], object] | None = None
+    ) -> Members:
+        members = read_result(self._send(request, on_note), Members)
         self._known = {each.node: each.endpoints.client for each in members.members if each.endpoints is not None}
         return members
 
-    def _send(self, request: MembersRequest | MembershipChange | DrainRequest) -> Reply:
+    def _send(
+        self, request: MembersRequest | MembershipChange | DrainRequest, on_note: Callable[[str], object] | None = None
+    ) -> Reply:
         """Send a request to the leader, and return its reply; raise `InvalidRequest` if it refuses."""
         client = self._client
         until = monotonic() + client.timeout_s
         topology = client.topology()
         known = msgspec.structs.replace(topology, endpoints=self._known | topology.endpoints)
         leader = LeaderClient(known, client.patience_s)
+        if on_note is not None:
+            leader.on_wait = _now_and_then(on_note)
         try:
             reply = leader.ask(
                 lambda id: msgspec.structs.replace(request, id=id),
@@ -173,6 +182,19 @@ class MembersClient:
         if reply.outcome != Outcome.DONE:
             raise InvalidRequest(reply.message)
         return reply
+
+
+def _now_and_then(note: Callable[[str], object]) -> Callable[[str], None]:
+    """Return a function that passes its text on to `note` once the wait is noticeable, and then at intervals."""
+    due_at = monotonic() + FIRST_NOTE_S
+
+    def pass_on(text: str) -> None:
+        nonlocal due_at
+        if monotonic() >= due_at:
+            due_at = monotonic() + PROGRESS_EVERY_S
+            note(text)
+
+    return pass_on
 
 
 def absolute(endpoints: Endpoints) -> Endpoints:

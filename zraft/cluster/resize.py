@@ -79,11 +79,17 @@ def start(settings: Config, name: NodeId | None, timeout_s: float) -> Started:
     return Started(str(reply.result["node"]), Endpoints(*reply.result["endpoints"]), reply.message)
 
 
-def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[Members, NodeId], None]) -> str:
+def remove(
+    settings: Config,
+    node: str,
+    timeout_s: float,
+    confirm: Callable[[Members, NodeId], None],
+    note: Callable[[str], object] | None = None,
+) -> str:
     """Remove a node from the membership, then stop its process; return a line about it.
 
     `node` is a name or a role, and `timeout_s` applies to each step. `confirm` gets the members and that
-    name, and raises to prevent the removal.
+    name, and raises to prevent the removal. `note` gets the progress of the job's stop.
     """
     if settings.spans_hosts:
         raise InvalidRequest(
@@ -93,7 +99,7 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[Mem
         name = str(supervisor.ask("which", node, timeout_s=timeout_s).result["node"])
         with Client(settings, timeout_s=timeout_s) as client:
             confirm(client.members.list(), name)
-            client.members.remove(name)
+            client.members.remove(name, on_note=note)
         message = ask_to_stop(supervisor, settings, "forget", name, patience_s(settings)).message
     return f"{name} is no longer a member; {message}"
 

@@ -37,6 +37,7 @@ from zraft.node.reporting.slow_calls import SlowCalls
 from zraft.node.reporting.slow_host import SlowHost
 from zraft.node.reporting.turn_times import TurnTimes
 from zraft.node.requests import ClientRequests
+from zraft.node.stop_file import StopFile
 from zraft.raft.state import Settings
 from zraft.raft.types import Membership
 from zraft.replica.environment import Clock, Environment
@@ -70,6 +71,7 @@ class Node(msgspec.Struct, frozen=True):
     connections: Connections
     storage: Storage
     event_file: EventFile
+    stop_file: StopFile
     digester: ForkedDigester
     replay_digester: ForkedDigester
     guard_watches: bool
@@ -99,7 +101,6 @@ def build(
     clock = NodeClock()
     started_at = clock.now_ms()
     directory = config.data_directory(node)
-    election = config.election
 
     # What the user has written comes first: a mistake there leaves the data directory untouched.
     bootstrap.check_scripts(config)
@@ -133,7 +134,7 @@ def build(
         config=config, storage=storage, mounted=mounted, on_failure=failure_log.failed, watch=slow_calls
     )
     disk = DiskThread(storage, clock.now_ms, connections.counters)
-    slow_host = SlowHost(RunQueue(), election.timeout_lower_ms, logger.log)
+    slow_host = SlowHost(RunQueue(), config.election.timeout_lower_ms, logger.log)
     times = TurnTimes(clock.now_ms, connections.counters, slow_calls, slow_host)
     checks = HostChecks(config, node)
     checks.start()
@@ -143,7 +144,7 @@ def build(
     scheduler = new_scheduler(config, node, peers.clients, earlier_runs, recovered.hard_state.term)
     take_over(earlier_runs, scheduler.settings, publisher, guard)
     report = report or Report("", settings_of(msgspec.structs.replace(config, path=""), node))
-    job = CurrentJob(config, checks, host_loss(scheduler.settings, election.timeout_upper_ms), report)
+    job = CurrentJob(config, checks, host_loss(scheduler.settings, config.election.timeout_upper_ms), report)
     health = Health(
         config=config,
         connections=connections,
@@ -165,6 +166,7 @@ def build(
         mounted=mounted,
         describers=describers,
     )
+    stop_file = StopFile(directory)
     stored = Stored(
         machines=machines,
         recovered=recovered,
@@ -172,13 +174,21 @@ def build(
         differences=event_file.differences,
         digests=digest_file.read(directory),
         runs=earlier_runs,
+        last_stop=stop_file.read(recovered.hard_state.term),
     )
-    replica = Replica(options, stored, _environment(clock, health, digester, replay_digester), scheduler)
+    replica = Replica(options, stored, _environment(clock, health, digester, replay_digester, stop_file), scheduler)
     bootstrap.check_repairable(replica.raft, storage)
     bootstrap.check_movable(replica.raft, peers.addresses)
 
     # The actor.
-    scripts = Scripts(replica=replica, scheduler=scheduler, job=job, publisher=publisher, directory=directory)
+    scripts = Scripts(
+        replica=replica,
+        scheduler=scheduler,
+        job=job,
+        publisher=publisher,
+        directory=directory,
+        job_life=earlier_runs.life,
+    )
     clients = ClientRequests(connections, scripts, guard, storage=storage, event_file=event_file, clock=clock)
     stop = CleanStop(
         stop_signals(is_supervised=report.is_supervised),
@@ -186,7 +196,7 @@ def build(
         replica,
         publisher=publisher,
         clock=clock,
-        patience_ms=election.timeout_upper_ms,
+        patience_ms=config.election.timeout_upper_ms,
         scripts_ms=lambda: job.config.hooks.short_stopping_ms,
         is_supervised=report.is_supervised,
     )
@@ -224,6 +234,7 @@ def build(
         connections=connections,
         storage=storage,
         event_file=event_file,
+        stop_file=stop_file,
         digester=digester,
         replay_digester=replay_digester,
         guard_watches=guard_watches,
@@ -251,7 +262,7 @@ def _options(
 
 
 def _environment(
-    clock: Clock, health: Health, digester: ForkedDigester, replay_digester: ForkedDigester
+    clock: Clock, health: Health, digester: ForkedDigester, replay_digester: ForkedDigester, stop_file: StopFile
 ) -> Environment:
     """Return the replica's interfaces to the outside world."""
     connections = health.connections
@@ -269,6 +280,7 @@ def _environment(
         digester=digester,
         export=ForkedExport,
         replay_digester=replay_digester,
+        store_last_stop=stop_file.store,
         on_refusal=partial(connections.rejected, CLIENT),
         drop_subscribers=connections.transport.drop_subscribers,
     )

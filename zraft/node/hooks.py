@@ -17,6 +17,7 @@ from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.previous_runs import (
     LateReport,
     PreviousRuns,
+    has_late_success,
     read_previous_runs,
     take_orphan_reports,
 )
@@ -39,6 +40,9 @@ from zraft.wire.fitness import lost_hook_warning
 from zraft.wire.requests import FloatingIpView
 from zraft.wire.script_exit import ExitReason
 from zraft.wire.script_lease import HostLoss
+
+LATE_SUCCESS_EVERY_MS = 250
+"""How often a node that lacks the hook for a pending cleanup looks whether the previous guard has completed it."""
 
 
 def new_scheduler(
@@ -193,10 +197,14 @@ class Scripts(msgspec.Struct):
     job: CurrentJob
     publisher: Publisher
     directory: Path
+    job_life: str = ""
+    """The earlier process of this node that has last had the job."""
     deadline: float = 0.0
     """When to call `take` next."""
     _previous_guard_may_run: bool = True
     """Whether the guard of an earlier process of this node may still run hooks, and write reports."""
+    _look_at: float = 0.0
+    """When to look for the success of that guard's cleanup next."""
     _running: dict[int, HookEvent] = msgspec.field(default_factory=dict)
     """The first event of each run that has not ended, by the number of the run."""
 
@@ -214,6 +222,12 @@ class Scripts(msgspec.Struct):
         if checks.take_preflight():
             self.replica.placement.fitness_changed()
         self.deadline = math.inf if checkup is None else checkup.deadline
+        if self._previous_guard_may_run and self.scheduler.cleanups.pending.lost:
+            # If the new job has no hook to run, no report tells when the previous guard has finished its cleanup.
+            if now >= self._look_at:
+                self._look_at = now + LATE_SUCCESS_EVERY_MS
+                self._publish_late_reports(awaits_success=True)
+            self.deadline = min(self.deadline, self._look_at)
 
     def reported(self, report: GuardReport) -> None:
         """Handle one report of the guard."""
@@ -236,14 +250,20 @@ class Scripts(msgspec.Struct):
             end = replace(event, state=HookState.KILLED, reason=ExitReason.GUARD_DIED, at_ms=at_ms)
             self.publisher.publish(self.scheduler.stop_progress.with_cause(end))
 
-    def _publish_late_reports(self) -> None:
+    def _publish_late_reports(self, *, awaits_success: bool = False) -> None:
         """Publish what the previous guard did after this process had started, such as the end of a slow hook."""
         try:
-            reports = take_orphan_reports(self.directory)
+            is_due = not awaits_success or has_late_success(self.directory)
+            reports = take_orphan_reports(self.directory) if is_due else []
         except StorageError as error:
+            self._previous_guard_may_run = False
             logger.warning("the history of hooks may lack runs: {}", error)
             return
         readable = [report for report in reports if report.is_readable]
         if len(readable) < len(reports):
             logger.warning("the history of hooks may lack runs: a report of the previous guard cannot be read")
         publish_late(readable, self.scheduler.settings, self.publisher)
+        for report in readable:
+            if report.is_clean_stop and report.event.life == self.job_life:
+                self.scheduler.cleaned_up_late(report.event.event)
+                self.replica.placement.fitness_changed()

@@ -185,6 +185,8 @@ def _failed(node: Node, error: BaseException) -> None:
 
 def _close(node: Node) -> None:
     """Close everything; raise if the disk fails now. Every acknowledged write is durable already."""
+    node.actor.replica.lease_holder.memory.save()
+    node.stop_file.close()
     log_sinks.detach()
     node.actor.times.slow_calls.close()
     node.actor.times.slow_host.close()

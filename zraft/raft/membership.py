@@ -109,6 +109,14 @@ class NotYet(Refused):
     """The change itself is valid, and may be accepted a moment later."""
 
 
+class Waits(NotYet):
+    """The change waits for work of the caller, which takes `limit_ms` at most."""
+
+    def __init__(self, why: str, limit_ms: int) -> None:
+        super().__init__(why)
+        self.limit_ms = limit_ms
+
+
 class Change(msgspec.Struct, frozen=True):
     """A requested change of the membership; all parts take effect together."""
 

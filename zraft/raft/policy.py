@@ -8,7 +8,7 @@ The rank never decides a vote, so the safety of Raft does not depend on it. A no
 must if it alone has the whole log. That leader then transfers leadership to a node of a higher rank.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from enum import IntEnum
 
 import msgspec
@@ -74,6 +74,8 @@ class Policy(msgspec.Struct, frozen=True):
     """The reason for a transfer to a node that `goes_before` this one; if None, priority is named."""
     excluded: tuple[NodeId, ...] = ()
     """The members whose rank is ``NEVER``, whatever they report."""
+    check_leaving: Callable[[Collection[NodeId]], None] = lambda nodes: None
+    """Called before members are removed or lose their vote. It raises `membership.Refused` to keep them."""
     is_busy: bool = False
     """Leadership must not be transferred to this node now. It may still win elections."""
     must_finish: bool = False

@@ -153,7 +153,7 @@ class Reconfiguration:
         ------
         Refused
             Another change is not finished, this leader has committed nothing in its term yet, the change is invalid, a
-            learner has not caught up, or the cluster would lose its quorum.
+            learner has not caught up, the cluster would lose its quorum, or the caller keeps a member.
         """
         self._check_free(first_own_index)
         goal = target_membership(self.current, change)
@@ -164,6 +164,7 @@ class Reconfiguration:
                 f"{', '.join(unready)} must answer and catch up with the log before the promotion; try again later"
             )
         self._check_quorum(goal)
+        self._check_leaving(goal)
         self._state.note("membership_change", voters=goal.voters, learners=goal.learners)
         return self._change_to(enter_joint(self.current, goal))
 
@@ -254,6 +255,10 @@ class Reconfiguration:
         goal = target_membership(current, Change(promote=ready, remove=tuple(replaced.values())))
         if self._why_no_quorum(goal):
             return  # Try again later: the future voters must answer now.
+        try:
+            self._check_leaving(goal)
+        except Refused:
+            return  # Try again later too. The status says why the caller keeps that member.
         for new, old in replaced.items():
             self._state.note("replaced", new=new, old=old)
         self._state.note("membership_change", voters=goal.voters, learners=goal.learners)
@@ -276,6 +281,11 @@ class Reconfiguration:
             marks.append((now, self._state.log.last_index))
         while len(marks) > 1 and marks[1][0] <= now - settings.election_timeout_lower_ms:
             marks.popleft()
+
+    def _check_leaving(self, goal: Membership) -> None:
+        current = self.current
+        if leaving := ({*current.members} - {*goal.members}) | ({*current.voters} - {*goal.voters}):
+            self._state.policy.check_leaving(leaving)
 
     def _check_quorum(self, goal: Membership) -> None:
         if set(goal.voters) == set(self.current.voters):

@@ -21,6 +21,7 @@ from zraft.replica.inputs import Options, Stored
 from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.replica.job.placement import Placement
 from zraft.replica.job.status import ScriptStatus
+from zraft.replica.job.stop_memory import StopMemory
 from zraft.replica.leader_tasks import LeaderTasks
 from zraft.replica.leaderless import Leaderless
 from zraft.replica.membership.autopilot import Pilot
@@ -89,6 +90,7 @@ def assemble(
         log_limit=compaction.limit,
         asked_to_lead=placement.asked_to_lead,
         stop_proof=placement.stop_proof,
+        check_replaced=placement.removals.refuse_failed_stop,
     )
     queries = QueryWatches(
         raft=raft, machines=machines, network=network, distrust=differences.refusal, usage=pending.usage
@@ -162,6 +164,7 @@ def _job_parts(
         guard=environment.guard,
         draw_secret=environment.secrets.randbytes,
         log=environment.log,
+        memory=StopMemory(stored.machines, stored.last_stop, environment.store_last_stop),
         past=stored.runs,
     )
     # The `hook` events of earlier processes: those that the node has recorded, and those of a guard without its node.

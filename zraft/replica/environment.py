@@ -20,6 +20,7 @@ from zraft.storage.write_queue import WriteQueue
 from zraft.wire.comparison import Digests
 from zraft.wire.events import Publisher
 from zraft.wire.generations import Generation
+from zraft.wire.last_stop import LastStop
 from zraft.wire.requests import Reply
 from zraft.wire.script_lease import PeerMessage
 
@@ -199,5 +200,7 @@ class Environment(msgspec.Struct, frozen=True):
     """Called with the reason for which a client key was refused, for the log."""
     drop_subscribers: Callable[[], None] = lambda: None
     """Called when a key that may have subscribed to events is revoked."""
+    store_last_stop: Callable[[LastStop | None], None] = lambda stop: None
+    """Begins to store what the next process gets as `Stored.last_stop`."""
     log_at: Callable[[str, str, int], None] | None = None
     """Like `log`, for a line that has its own time, in milliseconds since 1970; None to use `log`."""

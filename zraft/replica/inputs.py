@@ -16,6 +16,7 @@ from zraft.replica.membership.addresses import Addresses
 from zraft.replica.membership.autopilot import Discovery
 from zraft.wire.comparison import Difference, Digests
 from zraft.wire.generations import UNMARKED, Mark
+from zraft.wire.last_stop import LastStop
 
 
 class Options(msgspec.Struct, frozen=True):
@@ -70,3 +71,5 @@ class Stored(msgspec.Struct, frozen=True):
     """The digests of the state at the last clean stop, with which the replayed state is compared; None if unknown."""
     runs: PreviousRuns = NO_RUNS
     """What earlier processes of this node have recorded about the runs of its job and its hooks."""
+    last_stop: LastStop | None = None
+    """What they have heard about the last stop of the job, on any node."""

@@ -13,7 +13,7 @@ votes nor serves.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from math import inf
 from typing import Any
@@ -139,6 +139,7 @@ class Replica:
         self._schedules = schedules(
             raft=raft, machines=machines, parts=parts, turn=turn, wall_ms=environment.clock.wall_ms
         )
+        raft.set_policy(msgspec.structs.replace(raft.policy, check_leaving=self._check_leaving))
         self.heartbeats = options.heartbeats
         self.deadline = raft.deadline
         """When to call `tick` and `turn` next, if nothing happens before."""
@@ -238,6 +239,7 @@ class Replica:
             self.placement.heard(message.report, message.term)
         elif message.report:
             self.placement.heard(message.report, message.term)
+        self._need_parts_if_stale()
         self.raft.step(source, message, self._turn.now)
 
     def _heard_condition(self, source: NodeId, message: Heartbeat | HeartbeatResponse) -> None:
@@ -246,6 +248,12 @@ class Replica:
         if not answers_outdated_term:  # Such an answer has no report.
             self.placement.heard_condition(source, message.term, message.report or {})
             self._need_parts_if_stale()
+
+    def _check_leaving(self, nodes: Collection[NodeId]) -> None:
+        """Raise unless the job lets these members leave. It may have to stop first, so the next turn looks at it."""
+        self.placement.is_stale = True
+        self._quiet.need_parts()
+        self.placement.removals.check(nodes, self._turn.now)
 
     def _need_parts_if_stale(self) -> None:
         """Prevent a quiet turn if `placement` has to re-evaluate the script lease."""

@@ -15,7 +15,7 @@ from functools import partial
 from random import Random
 
 from zraft.raft.leader import Leader
-from zraft.raft.membership import Change, Refused
+from zraft.raft.membership import Change, Refused, Waits
 from zraft.raft.types import Endpoints, Membership, NodeId
 from zraft.simulation import network
 from zraft.simulation.cluster import Simulation
@@ -514,6 +514,9 @@ class Operator:
         def request() -> None:
             try:
                 process.raft.change_membership(change, process.clock.now_ms())
+            except Waits:  # The leader first stops the job, and a client repeats its request.
+                counted = "member_waited"
+                self._context.timeline.after(self._context.plan.election_upper_ms, lambda: self._repeat(change, kind))
             except Refused:
                 counted = "member_refused"
             else:
@@ -522,6 +525,12 @@ class Operator:
                 self._context.hits[counted] += 1
 
         return request
+
+    def _repeat(self, change: Change, kind: str) -> None:
+        """Request a change again, unless faults have ended or a node is being restored."""
+        if kind and not self._context.healed and self._simulation.restoring is None:
+            for process in self._simulation.leaders():
+                process.call_soon(self._request(process, change, kind))
 
     def _draw(self, kind: str, process: Process) -> Change | None:
         """Return a random change of that kind; None if there is none at the moment."""

@@ -63,6 +63,7 @@ from zraft.wire.comparison import Inquiry
 from zraft.wire.events import Event, Publisher
 from zraft.wire.generations import UNMARKED, Generation, Mark, Presence
 from zraft.wire.job_stop import Awaits
+from zraft.wire.last_stop import LastStop
 from zraft.wire.moves import may_be_clone
 from zraft.wire.requests import Batch, PastEvents, Reply
 from zraft.wire.script_lease import Notice, PeerMessage
@@ -109,6 +110,8 @@ class SimulatedNode:
         Its name in the network. That is its id, unless it is a clone.
     hears : callable or None
         Decides which messages of peers reach the node; None for all.
+    last_stop : LastStop or None
+        What the node has stored about the job's last stop.
     on_power_loss : callable
         Called when the host loses power while the process runs.
     """
@@ -133,6 +136,7 @@ class SimulatedNode:
         self.stays_down = False
         self.joins = False
         self.damaged_file = ""
+        self.last_stop: LastStop | None = None
         self._interrupted: list[Write] = []
         """The writes that were in progress when the last process ended."""
         self._start_planned = False
@@ -250,6 +254,8 @@ class SimulatedNode:
 
     def stopped(self) -> None:
         """End the process after a clean stop."""
+        assert self.process is not None, "no process runs"
+        self.process.replica.lease_holder.memory.save()
         self._end(cleanly=True)
         self.disk = self.disk.after_kill()
         self._restart()
@@ -283,6 +289,7 @@ class SimulatedNode:
             self._end()
         self.disk = Disk(self.id, self.context.hits)
         self.durable = None
+        self.last_stop = None
         self._interrupted = []
         self.damaged_file = ""
         # The only voter would bootstrap a new cluster, as it needs no other vote for that.
@@ -516,8 +523,10 @@ class Process:
             host=self._create_host(),
             log=self._log,
             budget=self._begin_budget,
+            store_last_stop=lambda stop: setattr(self.node, "last_stop", stop),
         )
-        stored = Stored(self.machines, recovered, generation_file.read(self.node.disk, Mark.decode) or UNMARKED)
+        mark = generation_file.read(self.node.disk, Mark.decode) or UNMARKED
+        stored = Stored(self.machines, recovered, mark, last_stop=self.node.last_stop)
         return Replica(options, stored, environment, self._scheduler)
 
     def _begin_budget(self) -> IsLate:

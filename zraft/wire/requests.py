@@ -478,7 +478,11 @@ class Reply(msgspec.Struct, frozen=True, array_like=True):
     outcome: int
     """An `Outcome`."""
     result: Any = None
-    """For commands and queries a list of bytes, one `Answer` each; for others see the request."""
+    """For commands and queries a list of bytes, one `Answer` each; for others see the request.
+
+    A refusal may have a number: the leader works on the request, and the client should repeat it for so many more
+    milliseconds.
+    """
     leader: NodeId | None = None
     """The leader, as far as the node knows; after a refusal, the node to ask instead."""
     message: str = ""
@@ -693,6 +697,11 @@ class Status(msgspec.Struct, frozen=True):
     def generation(self) -> Generation:
         """The generation of its data."""
         return ORIGINAL if self.side is None else self.side.generation
+
+    @property
+    def office(self) -> LeaseView | None:
+        """The script lease, by the name that the manual shows."""
+        return self.script_lease
 
 
 class Member(msgspec.Struct, frozen=True):

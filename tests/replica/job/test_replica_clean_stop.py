@@ -2,41 +2,20 @@
 
 import pytest
 
-from tests.replica.virtual_power_off import Hosts
+from tests.replica.virtual_power_off import LONG_MS, blocked, blocking_pair, drain
 from zraft.hooks.programs import Program
 from zraft.hooks.restart_policy import OnFailure
 from zraft.wire.event_types import JobChange
 from zraft.wire.power_off import HolderState
-from zraft.wire.requests import AssumeStopped, DrainRequest, HooksPause, MembershipChange, Outcome
+from zraft.wire.requests import AssumeStopped, HooksPause, Outcome
 from zraft.wire.script_lease import NO_SECRET, Notice
 
-LONG_MS = 40_000
-"""More than three lease waits."""
 RETRY_MS = 120_000
-
-
-def cluster(count=3, on_failure=OnFailure.BLOCK):
-    pair = {"leader": Program(("/start",)), "follower": Program(("/stop",), 5_000, on_failure=on_failure)}
-    return Hosts(count, without_hook=[f"n{number + 1}" for number in range(count)], pair=pair)
 
 
 @pytest.fixture
 def hosts():
-    return cluster()
-
-
-def drain(hosts):
-    assert hosts.call(hosts.led(), DrainRequest(0, "n1", True)).outcome == Outcome.DONE
-    return hosts.led(other_than="n1")
-
-
-def blocked(hosts):
-    """Let the follower hook of n1 fail at a handover; return the next leader."""
-    hosts["n1"].guard.failing = ("follower",)
-    leader = drain(hosts)
-    hosts.run(LONG_MS)
-    assert hosts.starts == ["n1"]
-    return leader
+    return blocking_pair()
 
 
 def test_slow_stop_is_awaited_as_long_as_its_host_answers(hosts):
@@ -57,7 +36,7 @@ def test_failed_stop_blocks_until_a_retry_succeeds(hosts):
 
 @pytest.mark.parametrize("on_failure", [OnFailure.RETRY, OnFailure.IGNORE])
 def test_hook_that_opts_out_blocks_nothing(on_failure):
-    hosts = cluster(on_failure=on_failure)
+    hosts = blocking_pair(on_failure=on_failure)
     hosts["n1"].guard.failing = ("follower",)
     hosts.until_started(drain(hosts), 3_000)
 
@@ -121,7 +100,7 @@ def test_after_a_reboot_the_hook_is_awaited_once_and_may_fail(hosts, terms_ago, 
 
 
 def test_rebooted_node_of_a_cluster_of_one_starts_although_its_hook_fails():
-    hosts = cluster(1)
+    hosts = blocking_pair(1)
     term = hosts["n1"].term
     hosts["n1"].kill()
     hosts.boot("n1", has_hook=False, failing=("follower",))
@@ -138,13 +117,6 @@ def test_holder_that_returns_with_a_hook_that_opts_out_ends_the_block(hosts):
     hosts["n1"].kill()
     hosts.pair = hosts.pair | {"follower": Program(("/stop",), 5_000, on_failure=OnFailure.IGNORE)}
     hosts.boot("n1", has_hook=False, failing=("follower",))
-    hosts.until_started(leader, LONG_MS)
-
-
-def test_after_a_removal_the_lease_only_has_to_expire(hosts):
-    leader = blocked(hosts)
-    hosts["n1"].kill()
-    assert hosts.call(leader, MembershipChange(0, remove=("n1",))).outcome == Outcome.DONE
     hosts.until_started(leader, LONG_MS)
 
 

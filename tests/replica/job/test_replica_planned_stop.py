@@ -4,12 +4,12 @@ import pytest
 
 from tests.replica.virtual_service import FAILS, Service
 from zraft.admin.job.handover import move_at_resume
-from zraft.admin.job.short_grace import resume_note
+from zraft.admin.observe.verdict import judge
 from zraft.config.job.definition import Mode
 from zraft.hooks.programs import Program
 from zraft.raft.types import Role
 from zraft.signals import CLUSTER_STOPS_MS
-from zraft.wire.requests import HooksPause, JobStopRequest, Outcome, TransferRequest
+from zraft.wire.requests import HooksPause, JobStopRequest, MembershipChange, Outcome, TransferRequest
 from zraft.wire.script_lease import Finishing
 
 STOP_GRACE_MS = 300_000
@@ -211,11 +211,68 @@ def test_lost_link_cuts_the_stop_short_even_without_a_successor(cause):
 def test_transfer_during_a_pause_leaves_the_job_running():
     cluster = Worker()
     cluster.call(cluster.first, HooksPause(0, paused=True))
-    assert not resume_note(cluster.status(cluster.first))
     cluster.plan("transfer")
     assert (cluster.graces, cluster.standby.role) == ([], Role.LEADER)
-    assert "only --grace" in resume_note(cluster.status(cluster.first))
     assert cluster.first.replica.placement.finish_before_shutdown()
+
+
+def resumed_elsewhere():
+    cluster = Worker()
+    cluster.call(cluster.first, HooksPause(0, paused=True))
+    cluster.plan("transfer")
+    cluster.call(cluster.standby, HooksPause(0, paused=False))
+    cluster.run(60_000)
+    return cluster
+
+
+def test_job_finishes_at_a_resume_before_it_moves():
+    cluster = resumed_elsewhere()
+    assert (cluster.graces, cluster.starts, cluster.first.guard.running) == ([STOP_GRACE_MS], (1, 0), "leader")
+    assert "is finishing on" in " ".join(judge(cluster.statuses()).lines())
+    cluster.let_job_exit()
+    assert cluster.starts == (1, 1)
+
+
+def test_removal_cuts_the_stop_at_a_resume_short():
+    cluster = resumed_elsewhere()
+    assert cluster.call(cluster.standby, MembershipChange(0, remove=(cluster.first.id,))).outcome == Outcome.DONE
+    cluster.run(500)
+    assert cluster.first.guard.running != "leader"
+
+
+def remove_first(cluster, for_ms):
+    """Repeat the request as a client does; return the last reply."""
+    until = cluster.now + for_ms
+    while True:
+        reply = cluster.call(cluster.led(), MembershipChange(0, remove=(cluster.first.id,)))
+        if reply.outcome != Outcome.REFUSED or cluster.now >= until:
+            return reply
+        cluster.run(100)
+
+
+@pytest.mark.parametrize("has_fit_successor", [True, False])
+def test_job_finishes_before_its_node_is_removed(has_fit_successor):
+    cluster = Worker()
+    for node in () if has_fit_successor else (cluster.standby, cluster.third):
+        node.set_check(**FAILS)
+    cluster.run(500)
+    reply = remove_first(cluster, 10_000)
+    assert "is finishing" in reply.message and reply.result > STOP_GRACE_MS
+    assert (cluster.graces, cluster.starts) == ([STOP_GRACE_MS], (1, 0))
+    cluster.let_job_exit()
+    assert (cluster.starts == (1, 1)) is has_fit_successor
+    remove_first(cluster, 5_000)
+    cluster.run(3_000)
+    assert cluster.first.id not in cluster.led().replica.raft.memberships.current.members
+    assert cluster.starts == (1, 1)
+
+
+def test_job_starts_again_if_its_removal_is_given_up():
+    cluster = Worker()
+    remove_first(cluster, 500)
+    cluster.run(3_000)
+    cluster.let_job_exit()
+    assert cluster.starts == (2, 0)
 
 
 @pytest.mark.parametrize("cause", ["", "transfer"])

@@ -321,6 +321,17 @@ def test_restart_without_the_hook_of_a_pending_cleanup_is_a_failed_stop(count, p
     assert len(hosts.starts) == 1 and not hosts["n1"].replica.placement.condition.follower_failure
 
 
+@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("programs", [NEW, leader("/new")], ids=["pair", "job"])
+def test_lost_cleanup_that_the_earlier_guard_completes_counts(count, programs):
+    hosts = cluster(count)
+    restart_with(hosts, programs)
+    hosts["n1"].scheduler.cleaned_up_late("follower")
+    hosts["n1"].set_check()
+    hosts.run(1_000)
+    assert len(hosts.starts) == 1 and not hosts["n1"].replica.placement.condition.follower_failure
+
+
 def test_lost_cleanup_runs_when_its_hook_is_back(hosts):
     restart_with(hosts, NEW)
     reload(hosts, OLD, "n1")

@@ -7,6 +7,7 @@ import pytest
 from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, REQUIRED, Service, pair
 from zraft.admin.observe.verdict import Level
+from zraft.config.job.definition import Mode
 from zraft.gateway.metrics import Reading, text_of
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.restart_policy import OnFailure
@@ -224,7 +225,7 @@ def test_ignored_failures_are_not_repeated():
 
 @pytest.mark.parametrize("cause", ["host", "check", "script", "stop", "transfer", "drain"])
 def test_follower_script_that_always_fails_stops_no_failover(cause):
-    service = Service(1, 1, 0, failing=("follower",))
+    service = Service(1, 1, 0, failing=("follower",), mode=Mode.SERVICE)
     service.run(6_000)
     (first,) = service.holders()
     old, other = service[first], "n1" if first == "n2" else "n2"

@@ -1,6 +1,6 @@
 """The work of ``zraft job start --assume-stopped``: gives the nodes the operator's word that the job is down on a node.
 
-The word is in no log entry, and so a leader knows it only in memory. It is repeated until the job has started.
+The word is in no log entry, so a leader may fail before another node has it. It is repeated until the job has started.
 """
 
 from collections.abc import Iterator
@@ -32,12 +32,12 @@ class AssumedStop:
     @classmethod
     def given(cls, config: Config, node: NodeId) -> AssumedStop:
         """Give the leader the word; raise `InvalidRequest` unless the job waits for this node."""
-        names = [each.id for each in config.nodes]
-        if node not in names:
-            raise InvalidRequest(f"--assume-stopped: there is no node {node!r}; there are {', '.join(names)}")
         with closing(LeaderClient(Topology.of(config), _ANSWER_S)) as leader:
             request = partial(AssumeStopped, node=node)
             reply = leader.ask(request, monotonic() + REQUEST_S, changes=True, check_with="zraft job status")
+        names = [each.id for each in config.nodes]
+        if reply.outcome != Outcome.DONE and node not in names:  # The job may also wait for a node that was removed.
+            raise InvalidRequest(f"--assume-stopped: there is no node {node!r}; there are {', '.join(names)}")
         if reply.outcome != Outcome.DONE:
             raise InvalidRequest(f"--assume-stopped {node}: {reply.message}, so nothing was changed")
         return cls(node, read_result(reply, int))

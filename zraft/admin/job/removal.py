@@ -1,21 +1,19 @@
 """Warns if the removal of a member could let two instances of the job run. No I/O.
 
-The job runs on the *holder* of the script lease. Normally the lease has a
-deadline at which the holder ends the job. While hooks are paused it has none, and is called *unbounded*. After the
-holder's removal, the cluster assumes that its job has ended, and starts the job elsewhere. So the operator must confirm
-that the host is off. The whole argument is in steps 7 and 10 of `zraft.hooks.deciding.guarantee`.
+The job runs on the *holder* of the script lease. Normally the lease has a deadline at which the holder ends the job.
+While hooks are paused it has none, and is called *unbounded*. After the holder's removal, the cluster assumes that its
+job has ended, and starts the job elsewhere. So the operator must confirm that the host is off. The whole argument is in
+steps 7 and 16 of `zraft.hooks.deciding.guarantee`.
 
 In a status, `script` is the node's last run of the leader hook.
 """
 
 from collections.abc import Collection
 
-from zraft.admin.job.short_grace import needs_stop_grace
 from zraft.client.observe.ready_wait import Statuses, is_involved
-from zraft.job.state.job_state import job_state
 from zraft.job.state.runs import newest_summary
 from zraft.raft.types import NodeId
-from zraft.wire.fitness import Condition, why_not_fit
+from zraft.wire.power_off import HolderState
 from zraft.wire.requests import Status
 from zraft.wire.script_lease import LeaseView, RunState
 from zraft.wire.sides import leading, main_side
@@ -54,12 +52,22 @@ def overlap_warning(lease: LeaseView | None, *, answers: bool, is_later: bool = 
     )
 
 
-def awaited_holder_warning(statuses: Statuses, removed: Collection[NodeId]) -> str:
-    """Return what the operator must confirm if the job waits for one of these members; empty if it does not."""
+def _leader_lease(statuses: Statuses) -> LeaseView | None:
     leader = leading({name: each for name, each in statuses.items() if each is not None})
+    return None if leader is None else leader.script_lease
+
+
+def awaited_holder_warning(statuses: Statuses, removed: Collection[NodeId]) -> str:
+    """Return what the operator must confirm if the job waits for one of these members, which is silent; else "".
+
+    The leader itself keeps a member that is stopping the job, or has failed to.
+    """
+    lease = _leader_lease(statuses)
     # The earlier holder on which the job must be down before it starts again, if there is one.
-    holder = leader.script_lease.power_off if leader is not None and leader.script_lease is not None else None
-    if holder is None or not holder.is_awaited or holder.node not in removed:
+    holder = None if lease is None else lease.power_off
+    if holder is None or not holder.is_awaited or holder.node not in removed or holder.state == HolderState.STOPPING:
+        return ""
+    if holder.failure and holder.state != HolderState.POWER_OFF_FAILED:
         return ""
     return (
         f"the service may still run on {holder.node}. After the removal, the job starts without proof of its stop."
@@ -67,22 +75,17 @@ def awaited_holder_warning(statuses: Statuses, removed: Collection[NodeId]) -> s
     )
 
 
-def successor(statuses: Statuses, voters: Collection[NodeId], removed: Collection[NodeId]) -> NodeId | None:
-    """Return the voter that should lead before these members are removed; None if none needs to.
-
-    If the leader is among them, and its job needs a follower hook, a failure of that hook must still block the job.
-    Any other running job moves for the sake of its stop grace, but only to a fit voter.
-    """
-    known = {name: each for name, each in statuses.items() if each is not None}
-    leader = leading(known)
-    own = leader.condition if leader is not None and leader.node in removed else None
-    if own is None or not own.is_holder or job_state(statuses).is_paused:
-        return None
-    others = {name: each.condition for name, each in known.items() if name in voters and name not in removed}
-    fit = [name for name, condition in others.items() if not why_not_fit(condition or Condition())]
-    if own.needs_clean_stop:
-        return next(iter(fit or others), None)
-    return fit[0] if fit and needs_stop_grace(leader) else None
+def remaining_wait(statuses: Statuses, removed: Collection[NodeId]) -> str:
+    """Return how to end the job's wait for one of these former members; empty if it waits for none."""
+    lease = _leader_lease(statuses)
+    if lease is None or lease.node not in removed or lease.held:
+        return ""
+    is_awaited = lease.power_off is not None and lease.power_off.is_awaited
+    if not (is_awaited or lease.unbounded or lease.free_in_ms):
+        return ""
+    return (
+        f"the job still waits for {lease.node}. If it is down there, run: zraft job start --assume-stopped {lease.node}"
+    )
 
 
 def has_ended_script(status: Status | None) -> bool:

@@ -14,16 +14,13 @@ import time
 from collections.abc import Callable, Collection
 from functools import partial
 
-from zraft.admin.job.polling import poll
 from zraft.admin.job.removal import (
     awaited_holder_warning,
     has_ended_script,
     overlap_warning,
-    successor,
+    remaining_wait,
     unbounded_lease,
 )
-from zraft.admin.job.short_grace import removal_note
-from zraft.admin.observe.leader import transfer
 from zraft.cli.common.options import confirm_host_is_off, confirm_removal
 from zraft.cli.common.streams import print_note
 from zraft.client.observe.ready_wait import POLL_S, Statuses, is_involved
@@ -31,8 +28,6 @@ from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster import pending_cleanups
 from zraft.cluster.pending_cleanups import Progress, ServiceLeft
 from zraft.config import Config
-from zraft.errors import ZraftError
-from zraft.job.state.job_state import job_state
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire.requests import Members, Status
@@ -77,23 +72,10 @@ def confirm(
     return later_warning, partial(_await_end, config, holder)
 
 
-def stop_job_first(config: Config, members: Members, nodes: Collection[NodeId], *, yes: bool) -> None:
-    """Move the job away from `nodes` while they are members; ask the user if its follower hook does not succeed.
-
-    With ``--yes``, only a job that would lose its stop grace moves, and the removal goes on whatever happens.
-    """
-    config, before = _ask_with_leader(config, members)
-    target = successor(before, [each.node for each in members.members if each.role == "voter"], nodes)
-    short_grace = next(filter(None, (removal_note(before.get(node)) for node in nodes)), "")
-    if target is not None and not yes:
-        _move_job(config, before, nodes, target)
-    elif target is not None and short_grace:
-        try:
-            transfer(config, target, None, print_note)
-        except ZraftError as error:
-            print_note(f"the job did not move first, so it may get only --grace: {error}")
-    elif short_grace:
-        print_note(short_grace)
+def note_remaining_wait(config: Config, nodes: Collection[NodeId]) -> None:
+    """Name the command that ends the job's wait for one of these former members, if it waits."""
+    if note := remaining_wait(ask_all(config)[1], nodes):
+        print_note(note)
 
 
 def _ask_with_leader(config: Config, members: Members) -> tuple[Config, Statuses]:
@@ -102,25 +84,6 @@ def _ask_with_leader(config: Config, members: Members) -> tuple[Config, Statuses
     if members.leader in statuses and statuses[members.leader] is None:
         statuses |= ask_statuses(config, [members.leader], timeout_s=_ANSWER_S)
     return config, statuses
-
-
-def _move_job(config: Config, before: Statuses, nodes: Collection[NodeId], target: NodeId) -> None:
-    try:
-        transfer(config, target, None, print_note)
-    except ZraftError as error:
-        raise ZraftError(f"nothing was removed, since the job must move first, or add --yes: {error}") from error
-    longest_ms = max((each.host_loss.pause_ms for each in before.values() if each and each.host_loss), default=0)
-    until = monotonic() + longest_ms / 1_000
-
-    def outcome(_: Config, statuses: Statuses) -> str | None:
-        warning = awaited_holder_warning(statuses, nodes)
-        # Only a leader knows whether the job waits.
-        has_leader = any(each is not None and each.leader == name for name, each in statuses.items())
-        is_settled = has_leader and (not warning or job_state(statuses).is_blocked)
-        return warning if is_settled or monotonic() >= until else None
-
-    if warning := poll(config, outcome):
-        confirm_host_is_off(warning, yes=False)
 
 
 def _await_end(config: Config, holder: Status | None) -> None:

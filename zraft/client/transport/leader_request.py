@@ -80,6 +80,10 @@ class LeaderClient:
         self._addressee = topology.addressee
         self._answered: NodeId = ""
         """The link on which the last answer has arrived. It need not lead to the node of its name."""
+        self._extra_s = 0.0
+        """How much longer than its timeout the present request may take, since the leader has said that it needs it."""
+        self.on_wait: Callable[[str], object] = lambda why: None
+        """Called with the reason each time the leader says so."""
         self._stays = False
         """Whether `stay` has tied this client to one node."""
         self._connect(topology.endpoints)
@@ -127,11 +131,12 @@ class LeaderClient:
         for link in self._links.values():
             link.due_at = 0.0
             link.unresolved.clear()  # Ignore answers to earlier requests.
-        while (now := monotonic()) < until:
+        self._extra_s = 0.0
+        while (now := monotonic()) < until + self._extra_s:
             for link in self._links.values():
                 if link.due_at <= now:
                     self._send(link, make_request, now)
-            wakes_at = min([until, *(link.due_at for link in self._links.values())])
+            wakes_at = min([until + self._extra_s, *(link.due_at for link in self._links.values())])
             ready = readable([link.socket for link in self._links.values()], wakes_at - now)
             for name, link in [(name, link) for name, link in self._links.items() if link.socket in ready]:
                 reply = self._receive(link) if self._links.get(name) is link else None  # `_follow` replaces links.
@@ -216,6 +221,9 @@ class LeaderClient:
             link.doubted_at = monotonic()
         link.reason = Reason(Setback.REFUSED, reply.message)
         link.named = reply.leader
+        if reply.outcome == Outcome.REFUSED and isinstance(reply.result, int):  # The leader first stops the job.
+            self._extra_s = max(self._extra_s, reply.result / 1_000)
+            self.on_wait(reply.message)
         if reply.outcome == Outcome.REFUSED and reply.result == requests.IN_PROGRESS:
             link.due_at = monotonic() + IN_PROGRESS_PAUSE_S
             return reply

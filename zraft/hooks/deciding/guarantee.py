@@ -11,8 +11,9 @@ One rule keeps two copies of the job apart:
     The job is down on a host when its processes are gone and the user's follower hook, if there is one, has exited
     with 0. The next leader waits for that. Time ends the wait only if that host is silent, and has reported no failure.
 
-Steps 1 to 9 are about the processes, and steps 10 to 13 about the follower hook. A follower hook with
-``on_failure: retry`` or ``ignore`` is outside the rule. At a shutdown, the hook `stop` counts as the follower hook.
+Steps 1 to 9 are about the processes, 10 to 13 about the follower hook, and 14 to 16 about changes, restarts and
+removals. A follower hook with ``on_failure: retry`` or ``ignore`` is outside the rule. At a shutdown, the hook `stop`
+counts as the follower hook.
 
 Why the lease is safe:
 
@@ -22,9 +23,10 @@ Why the lease is safe:
 2. A voter that has voted in a newer term answers no heartbeat round of an older one. The quorum that answers a round
    and the quorum that elects a leader have a voter in common. So every round that counted for an old leader was sent
    before the next leader won.
-3. Hence, once a leader has won and ``handover_ms`` (the sum of these times) has passed, the hooks of all earlier
-   leaders are gone. Clock rates may differ, so the leader waits longer by the largest permitted difference
-   (`free_from`).
+3. Hence, once *any* leader of a later term has won, and ``handover_ms`` (the sum of these times) has passed, the
+   earlier hooks are gone. A node counts from when its process first knew such a leader. After its own election it waits
+   at least yield, grace and margin, so that a living holder, which reports only to the leader, can do so.
+   Clock rates may differ, so the leader waits longer by the largest permitted difference (`free_from`).
 4. By then the leader has applied an entry of its own term, so its log contains every lease ever committed (leader
    completeness). No hook runs under an uncommitted lease, because the guard gets its order only after the entry is
    committed and applied.
@@ -65,6 +67,9 @@ Why the lease is safe:
    * Both the guard and the keeper keep watching the deadline. When it passes, or the lease closes for another reason,
      they move SIGKILL forward to ``grace_ms`` from then. No order can move SIGKILL back.
      In a pause there is no deadline, and step 7 applies as to any running job.
+   * If another term has begun during a pause, the job finishes at the resume although its node no longer leads that
+     term. Its lease stays unbounded, so by step 7 the next leader waits for the notice. A node that learns of its
+     removal cuts the stop short.
    * A start may end a stop of the job meanwhile. That stop has no proof, because the holder still leads its term.
 10. The leader acquires the lease only once it no longer has to wait for the last one. It appends nothing until then, so
     step 5 holds: however many elections follow, there is one holder to deal with. One of these shows that the job is
@@ -88,8 +93,8 @@ Why the lease is safe:
     ``handover_ms`` includes the cleanup's timeout and its grace period. So a silent host whose cleanup succeeds in time
     is down when the wait ends. If it fails there, nothing can tell the leader; only a power-off hook covers that.
 
-    The wait is by time alone in three cases. A process that survives SIGKILL hangs in the kernel, and runs no more
-    code. An operator has removed the holder. Or this leader has not heard of the failure, or has restarted since.
+    The wait is by time alone in two cases. A process that survives SIGKILL hangs in the kernel, and runs no more code.
+    Or no node that answers this leader has heard of the failure (step 15).
 12. A leader hook that has exited with 0 may have left a daemon, which the cleanup must find alive. So the guard *parks*
     that run in place of ending it, and starts the cleanup. Step 1 then holds with the longer ``handover_ms``:
 
@@ -103,11 +108,25 @@ Why the lease is safe:
 14. A run uses the settings with which its lease was requested, so step 3 holds when the job changes. A leader that has
     or has requested a lease first gives up its term, as in step 8. The node takes the new settings only when no run is
     active and no cleanup is pending, or when they repair the failed hook (`retirement`). A node that restarts with a
-    pending cleanup, but without its hook, reports a failure (step 11).
+    pending cleanup, but without its hook, reports a failure (step 11), until its earlier guard has completed it.
+15. Each node remembers one thing about the last lease: its stop has *failed*, or its job is *down* (`StopMemory`).
+    No log entry could hold that, since stops also fail while there is no quorum.
+
+    * Down is final, since no node resumes a lease, so it outranks a failure. It follows from the evidence of step 10,
+      except from a power-off, which the holder's next sign of life refutes.
+    * A node stores a failure at once. It stores down only if that lease is still the last after a second, or at its
+      shutdown. Losing that only brings the wait or the block back.
+    * Each node tells its leader, by the notice if it has one, and the leader tells the others. So a leader hears of a
+      failure within the shortest wait of step 3, if a node that answers it has. The holder's own word outranks theirs.
+    * A block ends when the job is down, or when the holder reports that it is outside the rule, with no process left.
+      It can outlast the holder's membership, and then needs a notice or the operator's word.
+16. A removal shortens no wait, but a removed holder is no longer heard. So the leader keeps the holder a member while
+    its stop has failed, and while it answers and may still be stopping (`Removals`). A leader that has the job first
+    gives it up. A silent holder without a known failure may leave, and so may any other during a pause (step 7).
 
 This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
 `tests.explorer` checks the code against this proof, for every order of events within its bounds.
-`zraft.simulation.jobs.commands` adds removals. `zraft.floating_ip.script` has the bound for an address.
+`zraft.simulation.jobs` adds removals and a third node. `zraft.floating_ip.script` has the bound for an address.
 """
 
 import math

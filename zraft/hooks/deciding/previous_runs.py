@@ -32,7 +32,7 @@ from zraft.text import without_colours
 from zraft.wire.decoding import convert
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.events import Event
-from zraft.wire.script_exit import ExitReason
+from zraft.wire.script_exit import ExitReason, Result, result_of
 from zraft.wire.script_lease import Notice
 
 ORPHAN = "hooks.orphan"
@@ -105,6 +105,11 @@ class LateReport(NamedTuple):
         """Whether the report could be decoded."""
         return self.event is not _UNREADABLE
 
+    @property
+    def is_clean_stop(self) -> bool:
+        """Whether this is the end of a cleanup that has succeeded."""
+        return self.event.event in CLEANUP_EVENTS and result_of(self.event) is Result.SUCCEEDED
+
 
 class PreviousRuns(NamedTuple):
     """The interrupted hooks and ended script leases that earlier processes of this node have left."""
@@ -129,6 +134,8 @@ class PreviousRuns(NamedTuple):
     """No keeper has reported the end of the last leader hook, so processes of it may be left."""
     term: Term = 0
     """The term of the last leader hook."""
+    life: str = ""
+    """The process that has ordered that hook."""
 
 
 class _Run(NamedTuple):
@@ -175,8 +182,9 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
         late=tuple(report for report in late if report.is_readable),
         recorded=tuple(run.event for run in by_node if run.event is not _UNREADABLE),
         unreadable=sum(run.event is _UNREADABLE for run in runs),
-        may_have_strays=last is not None and _is_unended(last),
-        term=0 if last is None else last.term,
+        may_have_strays=last is not None and _is_unended(last.event),
+        term=0 if last is None else last.event.term,
+        life="" if last is None else last.boot_id,
     )
 
 
@@ -231,6 +239,11 @@ def take_orphan_reports(directory: Path) -> list[LateReport]:
     return _late_reports(_read(directory / ORPHAN, deletes=True))
 
 
+def has_late_success(directory: Path) -> bool:
+    """Return whether an orphaned guard has reported a cleanup that has succeeded. May raise `StorageError`."""
+    return any(report.is_clean_stop for report in _late_reports(_read(directory / ORPHAN)))
+
+
 def _late_reports(content: bytes) -> list[LateReport]:
     """Decode the file `ORPHAN`. The guard writes output last, so each line is moved before the end of its run."""
     late: list[LateReport] = []
@@ -279,11 +292,11 @@ def _is_interrupted(runs: list[_Run]) -> bool:
     return last_leader_run > last_cleanup
 
 
-def _last_of_leader_hook(runs: list[_Run]) -> HookEvent | None:
+def _last_of_leader_hook(runs: list[_Run]) -> _Run | None:
     """Return the last event of the leader hook's last run."""
     boot_order = _boot_order(runs)
     of_job = [run for run in runs if run.event.event == "leader" and run.event.state not in _NEVER_RAN]
-    return max(reversed(of_job), key=lambda run: (boot_order[run.boot_id], run.event.seq)).event if of_job else None
+    return max(reversed(of_job), key=lambda run: (boot_order[run.boot_id], run.event.seq), default=None)
 
 
 def _is_unended(last: HookEvent) -> bool:

@@ -317,6 +317,14 @@ class HookScheduler:
         self.cleanups.pending.observe(event)
         return event
 
+    def cleaned_up_late(self, event: str) -> None:
+        """Note that the guard of the job's process has completed the hook of `event`, which this process may lack."""
+        lost = self.cleanups.pending.lost
+        if lost and event in ("stop", lost[-1].event):
+            lost.pop()
+            if not self.cleanups.pending.all:
+                self.node_condition.assumed_term = max(self.node_condition.assumed_term, self.settings.job_term)
+
     def change_variables(self, use: Callable[[], None]) -> None:
         """Call `use`, which gives the hooks new variables, once no check or cleanup needs the old ones."""
         self.rereading.keep(use)

@@ -5,6 +5,7 @@
 * `lease_holder` decides whether the node *may* run the job, and sends the orders to the guard. `consensus` is all that
   it uses of Raft, and `lease_notices` has the proofs that a script lease has ended.
 * `last_holder` tracks whether the previous lease holder's service is down, and `power_off` runs the power-off hook.
+  `stop_memory` keeps that knowledge across restarts, and `removals` keeps that node a member meanwhile.
 * `stop_proof` decides when ``zraft job stop`` is complete.
 * `status` reports the lease holder, what a leader waits for, and warnings.
 

@@ -1,6 +1,6 @@
 """Tracks whether the job of the last script lease is down, or may still be up. No I/O.
 
-See steps 10 and 11 in `zraft.hooks.deciding.guarantee`. Here, the *holder* is the lease holder of the last lease in the
+See steps 10, 11 and 15 in `zraft.hooks.deciding.guarantee`. Here, the *holder* is the node of the last lease in the
 log. A leader acquires its own lease only once it no longer has to wait for that holder. So if the leader fails
 meanwhile, the next one finds the same holder.
 """
@@ -12,8 +12,10 @@ from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.raft.types import NodeId, Report, Term
 from zraft.replica.job.consensus import AppliedLog, Consensus
 from zraft.replica.job.lease_notices import LeaseNotices
+from zraft.replica.job.stop_memory import StopMemory, is_about
 from zraft.wire.fitness import Condition, condition_in
 from zraft.wire.job_stop import Cleanup
+from zraft.wire.last_stop import LastStop
 from zraft.wire.script_lease import Notice, ScriptLease
 
 
@@ -31,27 +33,27 @@ class Contact(NamedTuple):
 
 
 class _Doubt(NamedTuple):
-    """What the holder of a lease has said against the end of its job."""
+    """When the holder of the lease of `term` last said that the job may be up."""
 
     term: Term = 0
     up_at: float = -inf
-    """When it last said that the job may be up."""
-    failure: str = ""
-    """Why it could not stop the job."""
 
 
 class LastHolder:
     """Collects the evidence for and against the end of the holder's job."""
 
-    def __init__(self, raft: Consensus, machines: AppliedLog, scheduler: HookScheduler, notices: LeaseNotices) -> None:
+    def __init__(
+        self, raft: Consensus, machines: AppliedLog, scheduler: HookScheduler, notices: LeaseNotices, memory: StopMemory
+    ) -> None:
+        self._memory = memory
         self._raft = raft
         self._machines = machines
         self._scheduler = scheduler
         self._notices = notices
         self._contacts: dict[NodeId, Contact] = {}
         self._doubt = _Doubt()
-        self._clean_term: Term = 0
-        """The term of the newest lease whose job is down by a report, a proved job stop, or the operator's word."""
+        self._withdrawn_term: Term = 0
+        """The term of the lease whose holder has said that no failure blocks. Other nodes may not have heard that."""
         self.powered_off_term: Term = 0
         """The term of the lease whose holder the hook has powered off, as long as that holder stays silent."""
 
@@ -90,22 +92,36 @@ class LastHolder:
         is_under_rule = holder.needs_clean_stop or holder.has_power_off
         is_clean = is_under_rule and holder.cleanup == Cleanup.DONE and not holder.is_cleaning
         if is_clean or holder.excused_term >= lease.term:
-            self._clean_term = lease.term
+            self._memory.note_down(lease, now)
         elif is_under_rule and not holder.has_stuck_run:
             self._may_be_up(lease, now, holder.follower_failure)
         elif not (is_under_rule or holder.has_unfinished_run or (holder.owes_cleanup and not holder.cleanup)):
-            self._doubt = self._doubt._replace(failure="")  # It is back with other settings, or with nothing to stop.
+            # It is back with other settings, or with nothing to stop.
+            self._withdrawn_term = lease.term
+            self._memory.forget_failure(lease)
 
     def _may_be_up(self, lease: ScriptLease, now: float, failure: str) -> None:
-        self._doubt = _Doubt(lease.term, now, failure or self._doubt_of(lease).failure)
+        self._doubt = _Doubt(lease.term, now)
+        if failure:
+            self._memory.note_failure(lease, failure)
 
-    def assume_stopped(self, node: NodeId, term: Term) -> None:
+    def relayed(self, stop: LastStop, now: float) -> None:
+        """Note what another node has heard about the last stop. The holder's own word counts more."""
+        held = self._machines.lease_state.held
+        if held is None or not is_about(stop, held.lease):
+            return
+        if not stop.failure:
+            self._memory.note_down(held.lease, now)
+        elif self._memory.of(held.lease) is None and stop.term != self._withdrawn_term:
+            self._memory.note_failure(held.lease, stop.failure)
+
+    def assume_stopped(self, node: NodeId, term: Term, now: float) -> None:
         """Take the operator's word that the job of this lease is down."""
         lease = self._earlier_lease
         if lease is not None and (lease.node, lease.term) == (node, term):
-            self._clean_term = term
+            self._memory.note_down(lease, now)
 
-    def follow_stop(self) -> None:
+    def follow_stop(self, now: float) -> None:
         """Record a proved stop of the job, so that it still counts after the next start.
 
         The proof includes that the holder's follower hook has succeeded.
@@ -113,7 +129,7 @@ class LastHolder:
         lease_state = self._machines.lease_state
         stop = lease_state.standing_stop
         if stop is not None and stop.is_proved and lease_state.held is not None:
-            self._clean_term = lease_state.held.lease.term
+            self._memory.note_down(lease_state.held.lease, now)
 
     # -- what follows --------------------------------------------------------------------------------------------------
 
@@ -127,16 +143,13 @@ class LastHolder:
         held = self._machines.lease_state.held  # The last lease in the log.
         return None if held is None or held.lease.term >= self._raft.term else held.lease
 
-    def _doubt_of(self, lease: ScriptLease) -> _Doubt:
-        return self._doubt if self._doubt.term == lease.term else _Doubt()
-
     @property
     def is_down(self) -> bool:
         """Whether the job of the last lease is known to be down."""
         lease = self._earlier_lease
         if lease is None:
             return False
-        if lease.term in (self._notices.shown, self._clean_term, self.powered_off_term):
+        if self._memory.is_down(lease) or lease.term in (self._notices.shown, self.powered_off_term):
             return True
         own = self._scheduler.node_condition
         is_clean = own.needs_clean_stop and own.is_clean
@@ -144,11 +157,8 @@ class LastHolder:
 
     @property
     def doubted(self) -> ScriptLease | None:
-        """The last lease, if its job may be up on a member. After a removal, the lease only has to expire."""
-        lease = self._earlier_lease
-        if lease is None or self.is_down:
-            return None
-        return lease if lease.node == self._raft.id or lease.node in self._raft.peers else None
+        """The last lease, if its job may be up."""
+        return None if self.is_down else self._earlier_lease
 
     @property
     def up_at(self) -> float:
@@ -157,7 +167,9 @@ class LastHolder:
         if lease is None:
             return -inf
         follows_rule = lease.node == self._raft.id and self._scheduler.node_condition.needs_clean_stop
-        return inf if follows_rule else self._doubt_of(lease).up_at
+        if follows_rule:
+            return inf
+        return self._doubt.up_at if self._doubt.term == lease.term else -inf
 
     @property
     def failure(self) -> str:
@@ -168,10 +180,13 @@ class LastHolder:
         if lease.node == self._raft.id:
             own = self._scheduler.node_condition
             return own.stop_failure if own.needs_clean_stop else ""
-        return self._doubt_of(lease).failure
+        stop = self._memory.of(lease)
+        return "" if stop is None else stop.failure
 
     @property
     def awaited(self) -> ScriptLease | None:
-        """The last lease, if this node and its holder have a power-off hook, so that silence ends no wait."""
+        """The last lease, if it is a member's, and both have a power-off hook, so that silence ends no wait."""
         lease = self.doubted if self._scheduler.settings.has_power_off else None
-        return lease if lease is not None and self.contact(lease.node).has_hook else None
+        if lease is None or lease.node not in (self._raft.id, *self._raft.peers):
+            return None
+        return lease if self.contact(lease.node).has_hook else None

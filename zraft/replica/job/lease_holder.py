@@ -35,6 +35,7 @@ from zraft.replica.job.consensus import AppliedLog, Consensus
 from zraft.replica.job.last_holder import LastHolder
 from zraft.replica.job.lease_notices import LeaseNotices
 from zraft.replica.job.power_off import PowerOff
+from zraft.replica.job.stop_memory import StopMemory
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.power_off import HolderState, PowerOffView
 from zraft.wire.script_exit import ExitReason
@@ -78,6 +79,7 @@ class LeaseHolder:
         guard: Guard,
         draw_secret: Callable[[int], bytes],
         log: Callable[[str, str], None],
+        memory: StopMemory,
         past: PreviousRuns = NO_RUNS,
     ) -> None:
         self._raft = raft
@@ -86,13 +88,16 @@ class LeaseHolder:
         self._clock = clock
         self._guard = guard
         self._draw_secret = draw_secret
-        self.notices = LeaseNotices(raft=raft, machines=machines, clock=clock, send=send, log=log)
-        self.last_holder = LastHolder(raft, machines, scheduler, self.notices)
+        self.notices = LeaseNotices(raft=raft, machines=machines, clock=clock, send=send, log=log, memory=memory)
+        self.memory = memory
+        self.last_holder = LastHolder(raft, machines, scheduler, self.notices, memory)
         self.power_off = PowerOff(raft, scheduler, self.last_holder, log)
         self._reason = "startup"
         """ZRAFT_REASON for the current role and term."""
         self.elected = _NEVER
         """The newest term that this node won, and a time by its clock that is not before the election."""
+        self._succeeded = _NEVER
+        """The first term after that of the last lease whose leader this process has known, and since when."""
         self._claim: Claim | None = None
         """The newest requested lease; None once the guard has its secrets, or they were published."""
         self._guard_claim = Claim(0, b"", b"")
@@ -117,6 +122,8 @@ class LeaseHolder:
         """Whether the core may have a new `Ready` since `settle` began."""
         self.deadline = inf
         """When to call `advance` next, if nothing happens before."""
+        if (stop := memory.current) is not None and stop.secret:
+            self.notices.take("", Notice(stop.term, stop.secret))  # No peer has that name, so none replaces it.
         if past.released is not None:
             self.notices.take(raft.id, past.released)
 
@@ -201,7 +208,18 @@ class LeaseHolder:
         self.notices.look()
         self.has_called_core = self.notices.has_news
         self.notices.has_news = False
+        self._note_successor()
         self._release_unused_claim()
+
+    def _note_successor(self) -> None:
+        """Note when this node first knows that a leader has won a later term than that of the last lease (step 3)."""
+        held = self._machines.lease_state.held
+        if (
+            self._raft.leader is not None
+            and held is not None
+            and self._succeeded.term <= held.lease.term < self._raft.term
+        ):
+            self._succeeded = _Since(self._raft.term, self._clock.now_ms())
 
     def advance(self, now: float, *, may_start: bool, may_restart: bool = True) -> None:
         """Acquire, renew or lose the lease, and order the hooks that are due.
@@ -222,14 +240,16 @@ class LeaseHolder:
             self._send_order(order)
         # The orders may have ended a lease, so the role is computed again.
         wants_lease = self._scheduler.wants_lease(self._node_role(may_start=may_start), now)
-        self.last_holder.follow_stop()
+        self.last_holder.follow_stop(now)
         if wants_lease:
             self._request_lease(now)
         if self._scheduler.settings.has_power_off:
             self._advance_power_off(role, now, wants_lease=wants_lease and self._claim is None)
         self._follow_pause()
         self._restore_deadline(now)
-        self.deadline = min(self.deadline, self._scheduler.deadline)
+        if now >= self.memory.due_at:
+            self.memory.save()
+        self.deadline = min(self.deadline, self._scheduler.deadline, self.memory.due_at)
         if self._leads and self._guard_has_lease:
             self.deadline = min(self.deadline, self._guard_deadline)
 
@@ -256,6 +276,7 @@ class LeaseHolder:
         is_removed_holder = raft.is_removed and term > 0  # A removed node never learns that the pause has ended.
         guard_has_claim = term > 0 and term == self._guard_claim.term
         ended_before_pause = guard_has_claim and not lease_state.keeps_script_running(term)
+        is_finishing_late = self._scheduler.life.is_finishing and self.has_outlived_pause
         return NodeRole(
             role=raft.role_name,
             term=raft.term,
@@ -264,10 +285,19 @@ class LeaseHolder:
             commit_index=raft.commit_index,
             reason="removed" if is_removed_holder else self._reason,
             holds_lease=raft.is_established and self.holds_lease,  # Step 4: only a committed lease counts.
-            paused=lease_state.paused and not (is_removed_holder or ended_before_pause),
+            paused=is_finishing_late or (lease_state.paused and not (is_removed_holder or ended_before_pause)),
             may_start=may_start,
             is_leader_unproven=raft.is_leader_unproven,
         )
+
+    @property
+    def has_outlived_pause(self) -> bool:
+        """Whether a pause has ended, and left this member an unbounded lease of an earlier term (step 9)."""
+        lease_state = self._machines.lease_state
+        held = lease_state.held
+        if held is None or not held.unbounded or lease_state.paused or self._raft.is_removed:
+            return False
+        return held.lease.term == self._scheduler.life.lease_term < self._raft.term and self._guard_deadline == inf
 
     @property
     def _leads(self) -> bool:
@@ -314,7 +344,7 @@ class LeaseHolder:
         holder = self.last_holder
         lease = holder.doubted
         free_from = self.free_from()
-        is_notable = self._scheduler.settings.cleanup.blocks or holder.up_at > -inf
+        is_notable = self._scheduler.settings.cleanup.blocks or holder.up_at > -inf or holder.failure
         if holder.awaited is not None or lease is None or now >= free_from or not is_notable:
             return self.power_off.view(self.elected.at, free_from, now)
         heard_at = max(holder.contact(lease.node).heard_at, holder.up_at)
@@ -330,7 +360,13 @@ class LeaseHolder:
         `up_at` is when its holder last said that the job may be up.
         """
         held = self._machines.lease_state.held
-        since = max(self.elected.at, up_at)
+        settings = self._scheduler.settings
+        since = self.elected.at
+        if held is not None and self._succeeded.term > held.lease.term:
+            # Step 3: a living holder reports only to the leader, so it gets some time after this election too.
+            report_ms = settings.yield_after_ms + settings.grace_ms + settings.kill_margin_ms
+            since = min(since, max(self._succeeded.at, since + report_ms - held.lease.handover_ms))
+        since = max(since, up_at)
         has_notice = held is not None and held.lease.term == self.notices.shown
         others = self._raft.peers
         if held is not None and held.unbounded and held.lease.node not in (*others, self._raft.id):
@@ -340,9 +376,7 @@ class LeaseHolder:
             since = max(since, self._removed_holder.at)
         else:
             self._removed_holder = _NEVER
-        return free_from(
-            held=held, since_ms=since, shown=has_notice, others=others, drift=self._scheduler.settings.clock_drift_max
-        )
+        return free_from(held=held, since_ms=since, shown=has_notice, others=others, drift=settings.clock_drift_max)
 
     def _request_lease(self, now: float) -> None:
         """Propose a lease with new secrets once the last one is over, unless one is already requested."""
@@ -390,11 +424,12 @@ class LeaseHolder:
     def must_end_term(self) -> bool:
         """Whether the job is stopped or retires, and this leader has the lease of its term, or has requested it."""
         if self.is_retiring:  # A node without a leader hook has the leader's role without a lease.
-            return self._has_claim or (self._leads and self._scheduler.life.lease_term == self._raft.term)
-        return self._machines.lease_state.is_stopped and self._has_claim
+            return self.has_claim or (self._leads and self._scheduler.life.lease_term == self._raft.term)
+        return self._machines.lease_state.is_stopped and self.has_claim
 
     @property
-    def _has_claim(self) -> bool:
+    def has_claim(self) -> bool:
+        """Whether this node leads, and has the lease of its term, or has requested it."""
         return self._leads and (self.holds_lease or self._claim is not None)
 
     def stopped_from(self) -> float:
@@ -421,7 +456,7 @@ class LeaseHolder:
     def may_change_job(self) -> bool:
         """Whether a new job waits, and the old one has left no lease, no run and no pending cleanup."""
         scheduler = self._scheduler
-        return self.is_retiring and scheduler.retirement.is_over and not (self._has_claim or scheduler.is_stopping)
+        return self.is_retiring and scheduler.retirement.is_over and not (self.has_claim or scheduler.is_stopping)
 
     def change_job(self) -> None:
         """Continue with the new job, which takes over the pending cleanups."""

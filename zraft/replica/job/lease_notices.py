@@ -14,6 +14,7 @@ from zraft.raft.state import EndedLeader
 from zraft.raft.types import NodeId, Term
 from zraft.replica.environment import Clock
 from zraft.replica.job.consensus import AppliedLog, Consensus
+from zraft.replica.job.stop_memory import StopMemory
 from zraft.wire.script_lease import Notice, decode_notice, encode_notice, shows
 
 CAMPAIGN_EVERY_MS = 50.0
@@ -34,7 +35,10 @@ class LeaseNotices:
         clock: Clock,
         send: Callable[[NodeId, Notice], object],
         log: Callable[[str, str], None],
+        *,
+        memory: StopMemory,
     ) -> None:
+        self._memory = memory
         self._raft = raft
         self._machines = machines
         self._clock = clock
@@ -115,6 +119,7 @@ class LeaseNotices:
             proved = shows(notice, held.lease)  # Which of the two secrets the notice has, if any.
             if proved and notice.term > self.shown:
                 self._proof = notice
+                self._memory.note_down(held.lease, self._clock.now_ms(), notice.secret)
                 self.remind()
             if proved == "died":
                 self._leader_died(notice)

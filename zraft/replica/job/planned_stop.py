@@ -33,6 +33,8 @@ class PlannedStop(msgspec.Struct):
     is_shutting_down: bool = False
     gives_up_until: float | None = None
     """Until when this node expects that a command ends the quorum; None if it does not."""
+    is_leaving: bool = False
+    """Whether the removal of this node waits for the end of its job."""
     _has_fault: bool = False
     """Whether this node has a fault, such as a failing health check; see `observe`."""
 
@@ -60,6 +62,8 @@ class PlannedStop(msgspec.Struct):
             return StopCause.SHUTDOWN
         if self.machines.lease_state.is_stopped or self.is_giving_up:
             return StopCause.STOP
+        if self.is_leaving or self.lease.has_outlived_pause:
+            return StopCause.TRANSFER
         if self.transfer is None:
             # The stop hook must find a daemon alive, as at a shutdown.
             is_changing = self.lease.is_retiring and not self.scheduler.leader_hook.awaits("stop")

@@ -89,7 +89,7 @@ class StopProof(msgspec.Struct):
 
     def _lack_of_holder(self, leader: Leader, holder: NodeId, left_ms: float) -> _Lack:
         """Return what the proof waits for while the job of the last lease may be up, for `left_ms` at most."""
-        if self.lease.last_holder.up_at == -inf:  # The holder has not said so itself.
+        if self.lease.last_holder.up_at == -inf and not self.lease.last_holder.failure:  # The holder has not said so.
             return _Lack(Awaits.NOTICE, holder) if left_ms == inf else _Lack(Awaits.LEASE, holder, ceil(left_ms))
         if holder in self._reports(leader):
             return _Lack(Awaits.REPAIR if self.lease.last_holder.failure else Awaits.CLEANUP, holder)

@@ -1,7 +1,7 @@
 """The request of ``zraft job start --assume-stopped``: the operator's word that the job is down on a node.
 
-The word is in no log entry. The leader takes its own lease instead of waiting, and that makes the word needless. Until
-then, the command repeats it to each new leader, with the term of the lease, so that it counts for no later one.
+The word is in no log entry. The leader remembers it, and tells the other nodes. Until the job has started, the command
+also repeats it to each new leader, with the term of the lease, so that it counts for no later one.
 """
 
 from zraft.machines.state import Machines

@@ -13,7 +13,7 @@ heartbeat interval.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from math import inf
 from typing import Annotated, Any
@@ -30,7 +30,7 @@ from zraft.raft.candidate import Candidate
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.ready import ReadReady
-from zraft.raft.types import Entry, EntryId, EntryKind, Index
+from zraft.raft.types import Entry, EntryId, EntryKind, Index, NodeId
 from zraft.replica.budget import Budget, IsLate
 from zraft.replica.environment import Environment
 from zraft.replica.job.stop_proof import StopProof
@@ -145,6 +145,7 @@ class PendingRequests:
         log_limit: LogLimit,
         asked_to_lead: Callable[[], None],
         stop_proof: StopProof,
+        check_replaced: Callable[[Collection[NodeId]], None],
     ) -> None:
         network = environment.network
         host = environment.host
@@ -178,7 +179,12 @@ class PendingRequests:
         """When to refuse the requests that wait for the election, if it is still undecided."""
         # The objects that serve the other kinds of requests.
         self._membership_requests = MembershipRequests(
-            raft, network, addresses, bars_removed=bars_removed, hosts=lambda: host.health().get("hosts", {})
+            raft,
+            network,
+            addresses,
+            bars_removed=bars_removed,
+            hosts=lambda: host.health().get("hosts", {}),
+            check_replaced=check_replaced,
         )
         self._backups = Backups(raft, machines, network, environment.export, split_brain)
         self.expiry = Expiry(raft, machines)
