@@ -159,6 +159,7 @@ JOB_FAULTS: Final = {
     "long_stops": "the job has a stop grace far above the handover time, and faults and commands meet its stops",
     "power_off": "a pair of oneshot hooks has a power-off hook; hosts freeze or fail, and so do stops and switches",
     "job_reload": "nodes take other jobs in place, with longer or shorter leases, or call such a change off",
+    "failed_stop": "a follower hook fails as its node stops, and the other nodes restart, or were down then",
 }
 """Each of these too happens in a cluster of its own, and has no rate; see `jobs`, `power_off` and `reloads`."""
 KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS | FOUNDING_FAULTS | JOB_FAULTS

@@ -28,6 +28,7 @@ from zraft.simulation.cluster import Simulation
 from zraft.simulation.disasters import Disasters, disaster_plan
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.jobs.commands import CommandTrial
+from zraft.simulation.jobs.failed_stops import FailedStopTrial
 from zraft.simulation.jobs.long_stops import LongStopTrial, long_stop_plan
 from zraft.simulation.jobs.stops import StopTrial
 from zraft.simulation.jobs.trial import JobTrial
@@ -134,6 +135,8 @@ def _run_cluster(simulation: Simulation) -> Report:
             _run_beside(simulation, _FurtherCluster(PowerOffCluster(plan), HolderNemesis))
         if "job_reload" in plan.faults and not plan.machine:
             _run_beside(simulation, ReloadTrial(plan))
+        if "failed_stop" in plan.faults and not plan.machine:
+            _run_beside(simulation, FailedStopTrial(plan))
         if "wipe_majority" in plan.faults and not plan.machine:
             _run_beside(simulation, Wipes(plan))
     except Violation as error:
@@ -211,7 +214,9 @@ class ReloadTrial(_FurtherCluster):
         self._cluster.check_reloads()
 
 
-def _run_beside(simulation: Simulation, other: Disasters | Wipes | JobTrial | CommandTrial | _FurtherCluster) -> None:
+def _run_beside(
+    simulation: Simulation, other: Disasters | Wipes | JobTrial | CommandTrial | FailedStopTrial | _FurtherCluster
+) -> None:
     """Run a further cluster, and add its counts to those of the first."""
     context = simulation.context
     try:

@@ -9,4 +9,5 @@ provides to its clients. A *trial* is one scenario in such a cluster.
    some hosts may lose the job's program. It may also repair only one node, which must then get the job.
 4. `commands` pauses, restarts, drains, removes and replaces, during partitions. `stops` adds stops and starts.
 5. `long_stops` gives the job a stop grace, and causes faults on its node while the job is stopping.
+6. `failed_stops` restarts the other nodes after a follower hook has failed.
 """

@@ -19,7 +19,7 @@ class JobCluster:
     """All nodes are started. `plan` gives the seed, the priorities and the settings of the check."""
 
     def __init__(self, plan: Plan, setup: Setup, nodes: int, spare: int = 0) -> None:
-        self.simulation = Simulation(_job_plan(plan, setup, nodes, spare))
+        self.simulation = Simulation(job_plan(plan, setup, nodes, spare))
         self.context = self.simulation.context
         self.service = Service(setup, dict.fromkeys(self.context.ids, Version()))
         self._codec = Codec(self.context.cluster_id, OPERATOR.decode(), 1)
@@ -39,7 +39,7 @@ class JobCluster:
         return {id: None if each.process is None else each.process.replica.status() for id, each in nodes.items()}
 
 
-def _job_plan(plan: Plan, setup: Setup, nodes: int, spare: int) -> Plan:
+def job_plan(plan: Plan, setup: Setup, nodes: int, spare: int) -> Plan:
     """Return a plan with the election timeouts of production, since the limits of readiness are in seconds."""
     return replace(
         plan,
