@@ -8,7 +8,6 @@ HAS_NO_JOB = "it has no job"
 BY_COMMAND = Why(TransferReason.COMMAND, "transferred by command")
 STOPPING = Why(TransferReason.STOPPING, "stopping")
 DRAINED = Why(TransferReason.DRAINED, "drained")
-REMOVED = Why(TransferReason.REMOVED, "removed")
 DECLINES = Why(TransferReason.DECLINES, "it cannot run the job")
 CHECK_FAILS = Why(TransferReason.CHECK_FAILS, "health check fails")
 NO_JOB = Why(TransferReason.NO_JOB, HAS_NO_JOB)
@@ -16,10 +15,11 @@ SLOW_CLEANUP = Why(TransferReason.UNFIT, "its follower hook is slow")
 
 # Old data: in event files up to 0.21, a transfer has only its text.
 _BY_TEXT = {
-    **{why.text: why for why in (BY_COMMAND, STOPPING, DRAINED, REMOVED, CHECK_FAILS)},
+    **{why.text: why for why in (BY_COMMAND, STOPPING, DRAINED, CHECK_FAILS)},
     "unable to run its scripts": DECLINES,
     "it has no leader script": NO_JOB,
     "cleanup script takes long": SLOW_CLEANUP,
+    "removed": Why(TransferReason.REMOVED, "removed"),
 }
 
 

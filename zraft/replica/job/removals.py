@@ -17,7 +17,7 @@ from zraft.raft.types import NodeId, Term
 from zraft.replica.job.consensus import AppliedLog
 from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.wire.fitness import condition_in
-from zraft.wire.transfer_words import REMOVED
+from zraft.wire.transfer_words import BY_COMMAND
 
 REPEATED_WITHIN_MS = 2_000
 """A request that is not repeated for so long was given up, and the job may start on this node again."""
@@ -95,7 +95,7 @@ class Removals:
         if not able or self._transfer_term == self._raft.term:
             return False
         self._transfer_term = self._raft.term
-        return self._raft.transfer(able[0], now, REMOVED, is_leaving=True) is not None
+        return self._raft.transfer(able[0], now, BY_COMMAND, is_leaving=True) is not None
 
 
 def _stopping(node: NodeId) -> str:
