@@ -163,7 +163,7 @@ def test_snapshot_keeps_directory_program_and_path_until_the_release_is_gone(tmp
         ("/app/current", ("/bin/sh", "stop.sh"), "stop.sh", "/app/1/stop.sh"),
         ("/app/current", ("/app/current/stop.sh",), "/app/current/stop.sh", "/app/1/stop.sh"),
         ("/app/current", ("/bin/sh", "/app/current/stop.sh"), "/app/current/stop.sh", "/app/current/stop.sh"),
-        ("/app", ("/app/current/stop.sh",), "/app/current/stop.sh", "/app/current/stop.sh"),
+        ("/app", ("/app/current/stop.sh",), "/app/current/stop.sh", "/app/1/stop.sh"),
         ("/app", ("/bin/sh", "current/stop.sh"), "current/stop.sh", "/app/current/stop.sh"),
     ],
 )

@@ -117,9 +117,10 @@ def test_sample_is_a_sample_with_any_comments(tmp_path, name):
 @pytest.mark.parametrize(
     ("script", "cwd", "mode", "warns"),
     [
-        (["{app}/current/stop"], "{app}", "oneshot", True),
+        (["{app}/current/stop"], "{app}", "oneshot", False),
+        (["/bin/sh", "{app}/current/stop"], "{app}", "oneshot", True),
         (["/bin/sh", "-c", "sh current/bin/stop web"], "{app}", None, True),
-        (["{app}/current/stop"], "{app}/1", "oneshot", True),
+        (["{app}/current/stop"], "{app}/1", "oneshot", False),
         (["{app}/current/stop"], "{app}/current", "oneshot", False),
         (["/bin/sh", "-c", "sh bin/stop"], "{app}/current", "oneshot", False),
         (["{app}/current/stop"], "{app}", "service", False),
@@ -162,7 +163,7 @@ def test_start_and_change_print_their_notes_on_standard_error():
         (cluster.place / "1").mkdir()
         (cluster.place / "current").symlink_to("1")
         write_script(cluster.place / "1/hook")
-        pair = ("--leader-mode", "oneshot", "--leader-script", "current/hook", "--follower-script", "current/hook")
+        pair = ("--leader-mode", "oneshot", "--leader-script", "sh current/hook", "--follower-script", "current/hook")
         changed = cluster.run("job", "set", "--json", *pair)
         assert topics(changed.stderr) == [OWN_SERVICE, FAILOVER]
         assert f"--cwd {cluster.place}/current" in changed.stderr

@@ -9,6 +9,7 @@ import pytest
 from tests.job.job_trials import job
 from tests.support.awaiting import alive, eventually
 from tests.support.cluster_rig import temporary_cluster
+from tests.support.executables import write_script
 from zraft.config.edit import with_value
 
 pytestmark = pytest.mark.processes
@@ -78,11 +79,30 @@ def test_deployment_leaves_only_the_new_release(cluster):
 def test_scripts_behind_a_link_agree_on_their_path(cluster, start):
     """Each script names the service after the directory of $0. The job is ready only if its check finds that name."""
     (cluster.place / "1/check.sh").write_text(f"cd $(dirname $0); test -e {COPY}\n")
-    others = ("--follower-script", "sh current/stop.sh", "--leader-check", "sh current/check.sh")
+    # The flag refuses a line that begins with such a path.
+    others = ("--follower-script", "true && sh current/stop.sh", "--leader-check", "sh current/check.sh")
     cluster.run("cluster", "up", "--nodes", "1", "--detach", "--wait", *others, *start)
     assert copies(cluster) == ["n1-current"]
     job(cluster, "stop", "--strict")
     assert copies(cluster) == []
+
+
+def test_hook_files_behind_a_link_stop_the_release_that_was_started(cluster):
+    """The check finds the service by the directory of its own file, as the hooks do."""
+
+    def deploy_files(name):
+        (cluster.place / name).mkdir(exist_ok=True)
+        for script, verb in {"start": "touch", "stop": "rm -f", "check": "test -e"}.items():
+            write_script(cluster.place / name / script, f'cd "$(dirname "$0")"; {verb} {COPY}')
+        (cluster.place / "current").unlink()
+        (cluster.place / "current").symlink_to(name)
+
+    deploy_files("1")
+    hooks = ("--leader-script", "current/start", "--follower-script", "current/stop", "--leader-check", "current/check")
+    cluster.up("--wait", *hooks, nodes=1)
+    deploy_files("2")
+    job(cluster, "restart")
+    assert copies(cluster) == ["n1-2"]
 
 
 def test_restart_deploys_a_release_while_a_standby_is_down(cluster):

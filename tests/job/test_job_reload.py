@@ -66,7 +66,8 @@ def test_node_that_does_not_answer_needs_force_and_a_later_reload(cluster):
     assert "new" not in cluster.file.read_text().split()
     assert "zraft job reload" in said(cluster, "job", "set", "--force", *command("new"))
     cluster.control("resume", frozen)
-    assert job(cluster, "reload") == {"changed": True, "nodes": [frozen]}
+    reloaded = job(cluster, "reload")
+    assert (reloaded["changed"], reloaded["nodes"], reloaded["stopped_on"]) == (True, [frozen], None)
     assert not job(cluster, "reload")["changed"]
 
 
@@ -167,3 +168,37 @@ def test_reload_names_the_flag_that_beats_the_file(cluster):
     edit(cluster, "job.sh old", "job.sh new")
     text = said(cluster, "job", "reload")
     assert "hooks.leader.run" in text and "beats the file" in text and "The job is unchanged." in text
+
+
+def test_change_of_the_check_or_a_notifying_hook_leaves_the_job_running(cluster):
+    cluster.up("--wait", *command("old"), nodes=3)
+    node = job(cluster, "status")["node"]
+    slow_check = "sleep 1; touch checked"  # The job must stay while the new check has no result.
+    assert job(cluster, "set", "--wait", "--watch", "0", "--leader-check", slow_check)["stopped_on"] is None
+    eventually("the new check runs", (cluster.place / "checked").exists)
+    text = said(cluster, "job", "set", "--check-timeout", "8", "--start-period", "1")
+    assert "check's timeout is now 8 s (was 5 s)" in text and "Restarting" not in text
+    hook = {"run": ["/bin/sh", "-c", f"touch {cluster.place}/told"]}
+    cluster.file.write_text(with_value(cluster.file.read_text(), ("hooks", "leader_changed"), hook))
+    assert "leader_changed.command: none -> touch" in said(cluster, "job", "reload")
+    eventually("the new hook runs", (cluster.place / "told").exists)
+    job(cluster, "set", "--check", "none")
+    assert runs(cluster) == [f"old@{node}"]
+    job(cluster, "set", "--leader-check", f"test $ZRAFT_NODE != {node}")
+    eventually("the new check moves the job", lambda: len(runs(cluster)) == 2, 60)
+
+
+def test_commands_say_what_they_change_and_what_becomes_of_the_job(cluster):
+    cluster.up(nodes=1)
+    without_job = cluster.file.read_text()
+    assert "Restarting" not in said(cluster, "job", "set", "--wait", "--watch", "0", *command("old"))
+    assert "This would restart the job on n1." in said(cluster, "job", "set", "--grace", "3", "--dry-run")
+    text = said(cluster, "job", "set", "--wait", "--watch", "0", "--grace", "3")
+    assert "grace is now 3 s (was 5 s) Restarting the job on n1. Applied on n1." in text
+    edit(cluster, "job.sh old", "job.sh new")
+    reloaded = job(cluster, "reload")
+    assert ([each["key"] for each in reloaded["differences"]], reloaded["stopped_on"]) == (["leader.command"], "n1")
+    eventually("the new job runs", lambda: runs(cluster)[-1] == "new@n1")
+    cluster.file.write_text(without_job)
+    text = said(cluster, "job", "reload")
+    assert "Removed the job: sh job.sh new" in text and "Stopping and removing the job on n1." in text

@@ -82,7 +82,7 @@ def test_frozen_node_refuses_a_change_and_a_stopped_node_stays_stopped(cluster):
     cluster.control("resume", "n2")
     assert cluster.file.read_text() == saved
     cluster.control("stop", "n2")
-    assert cluster.run("job", "set", "--grace", "2").stdout.startswith("Applied on n1 n3.")
+    assert "Applied on n1 n3." in cluster.run("job", "set", "--grace", "2").stdout
     assert cluster.status()["n2"]["state"] == "stopped"
 
 

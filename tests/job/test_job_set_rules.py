@@ -349,6 +349,7 @@ def test_change_is_told_with_its_surprises(job, here, capsys, monkeypatch):
     assert commands.run(["job", "set", "--grace", "0.5", "--", "a", "x"]) == 0
     assert capsys.readouterr().out.partition("Saved in")[0].splitlines() == [
         "Job: a x",
+        "grace is now 0.5 s (was 5 s)",
         f"the program is now {here}/two/a (was {here}/one/a)",
         "stop_signal is now TERM (was QUIT)",
         "Kept: follower hook (true)",
@@ -391,10 +392,10 @@ def test_unexpanded_path_is_noted_with_its_source(here):
 
 
 @pytest.mark.parametrize("flags", ["--grace 1", "--cwd one", "--follower-timeout 2", "--leader-mode service"])
-def test_typed_flag_is_not_echoed(job, capsys, flags):
+def test_setting_that_a_flag_changes_is_told(job, capsys, flags):
     job("set", "--leader-mode", "oneshot", "--leader-script", "true", "--follower-script", "true")
     assert commands.run(["job", "set", *flags.split()]) == 0
-    assert capsys.readouterr().out.startswith("Saved in")
+    assert " is now " in capsys.readouterr().out.splitlines()[0]
 
 
 def test_unchanged_sample_is_said_to_be_no_job(capsys):

@@ -208,7 +208,7 @@ def job_set(place, monkeypatch, capsys):
     monkeypatch.setattr(streams, "wraps_messages", False)
     monkeypatch.setattr(editor, "listens", lambda endpoint: not endpoint.endswith("client"))
     monkeypatch.setattr(editor.Editor, "_next_command", lambda *_: None)
-    monkeypatch.setattr(editor.Reload, "request", lambda *_: names)
+    monkeypatch.setattr(editor.Reload, "request", lambda *_: editor.Accepted(names))
     monkeypatch.setattr(editor.Reload, "wait", lambda *_: None)
 
     def run(command, statuses):

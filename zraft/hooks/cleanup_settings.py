@@ -15,7 +15,7 @@ from zraft.config.job.definition import Mode
 from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.pending_cleanups import PendingCleanup
 from zraft.hooks.programs import HookSettings
-from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, as_it_stood, on_the_way_to
+from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, as_it_stood
 
 _CHECKSUMS = 1 << 20
 """The number of different checksums: enough to notice an edit, and too few to identify a password in the arguments."""
@@ -48,7 +48,7 @@ def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[
     cleanup_hooks = [settings.programs[each] for each in settings.cleanup.own]
     if event != "leader" or not cleanup_hooks:
         return {}
-    directories = []
+    directories = [*settings.cleanup_directories]
     for each in cleanup_hooks:
         directories += [each.cwd or settings.cwd, *each.path_env.get("PATH", "").split(os.pathsep)]
     return {TAKE_SNAPSHOT: json.dumps([*dict.fromkeys(directories)])}
@@ -66,9 +66,9 @@ def place_to_repair(settings: HookSettings, links: str) -> str:
     is_program = hook.own_command is not None and hook.file == hook.own_command.program
     # `as_it_stood` replaces each link in a path by its target in the snapshot.
     path = os.path.normpath(os.path.join(as_it_stood(cwd, links), hook.file))
-    # The keeper applies the links of the directory to the program too, but passes arguments on as they are written.
+    # The keeper applies the links to the program too, but passes arguments on as they are written.
     if is_program:
-        path = as_it_stood(path, on_the_way_to(cwd, links))
+        path = as_it_stood(path, links)
     return path.encode(errors="backslashreplace").decode()
 
 

@@ -28,8 +28,9 @@ from zraft.hooks.pending_cleanups import PendingCleanup
 from zraft.hooks.restart_policy import OnFailure, RestartPolicy
 from zraft.hooks.running.address_order import for_addresses
 from zraft.job import bundled
-from zraft.job.script_env import ScriptEnvironment, inherited, with_all_variables
+from zraft.job.script_env import ScriptEnvironment, cleanup_directories, inherited, with_all_variables
 from zraft.raft.types import NodeId, Term
+from zraft.system.links import cleanup_variables
 from zraft.system.process_tree import SignalTo
 lazy from zraft.job.shell_words import code_files, has_pipeline
 
@@ -232,6 +233,8 @@ class HookSettings(msgspec.Struct, frozen=True, dict=True):
     """The leases of this node up to this term ran before the kernel's last boot; 0 if it has had the job since."""
     job_term: Term = 0
     """The term in which this node last ran a leader hook, before it had these settings."""
+    cleanup_directories: tuple[str, ...] = ()
+    """Where the files of the user's cleanup hooks are. A link on the way there leads to a release."""
 
     @property
     def has_power_off(self) -> bool:
@@ -246,7 +249,11 @@ class HookSettings(msgspec.Struct, frozen=True, dict=True):
     @property
     def leader(self) -> Program:
         """The leader hook, or one that does nothing."""
-        return self.programs.get("leader", _NO_HOOK)
+        return self.program("leader")
+
+    def program(self, event: str) -> Program:
+        """Return the hook of an event, or one that does nothing."""
+        return self.programs.get(event, _NO_HOOK)
 
     @property
     def has_job(self) -> bool:
@@ -314,6 +321,7 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
         backoff_max_ms=hooks.backoff_max_ms,
         stop_grace_ms=bundled.stop_grace_ms(hooks),
         must_power_off=hooks.on_power_off_failure == "block",
+        cleanup_directories=cleanup_directories(config),
     )
 
 
@@ -466,6 +474,7 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
         passed[STOP_SETTING] = _stop_setting(program, settings.stop_grace_ms)
     if settings.base_env.get(FINDING[0]):  # The node finds its cluster through DNS.
         passed |= {name: settings.base_env[name] for name in FINDING if name in settings.base_env}
+    passed |= cleanup_variables(settings.cleanup_directories)
     return passed | dict(program.env) | dict(program.path_env) | {name: str(value) for name, value in own.items()}
 
 

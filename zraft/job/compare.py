@@ -41,7 +41,14 @@ MAY_DIFFER_BETWEEN_HOSTS = (
     "clock_drift_max",
     "check_permissions",
 )
+EXCHANGED_IN_PLACE = frozenset({"check", "leader_changed", "candidate"})
+"""The scripts that a node exchanges while the job keeps running."""
 _ENV_FILE_CONTENT = "env_file_content"
+
+
+def part_of(key: str) -> str:
+    """Return the first component below ``hooks`` of a key: ``leader`` for ``hooks.leader.run``."""
+    return key.removeprefix("hooks.").partition(".")[0]
 
 
 def differing_keys(one: Values, other: Values, *, but: Collection[str] = ()) -> list[str]:

@@ -8,14 +8,15 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from zraft.config.environment import PREFIX, read_env_file
-from zraft.config.job.definition import Arguments, Check, Hook, Script
+from zraft.config.job.definition import Arguments, Check, Hook, Job, Script
 from zraft.config.job.job_record import JobRecord, project_entries
 from zraft.config.schema import Config, HookCheck, HookProgram, scripts_of
 from zraft.errors import ConfigError
 from zraft.floating_ip.command_line import ON_PATH
+from zraft.job import bundled
 from zraft.job.checking.permissions import steps_to
 from zraft.system.disk import has_acl
-from zraft.system.links import PROJECT_PATH, is_below
+from zraft.system.links import PROJECT_PATH, cleanup_variables, is_below
 from zraft.system.process_tree import SHELLS
 lazy from zraft.job.shell_words import words_of_exec_line
 
@@ -119,6 +120,8 @@ class ScriptEnvironment(NamedTuple):
             outside_cwd := [each for each in project_entries(config) if not is_below(each, [cwd or ""])]
         ):
             path_env[PROJECT_PATH] = os.pathsep.join(outside_cwd)
+        if isinstance(program, Check | HookCheck):  # A hook gets these with each order.
+            path_env |= cleanup_variables(cleanup_directories(config))
         return cls(account, cwd, env, path_env)
 
     @property
@@ -126,6 +129,14 @@ class ScriptEnvironment(NamedTuple):
         """The user in the form of `zraft.hooks.guard.protocol`."""
         account = self.account
         return None if account is None else {"uid": account.uid, "gid": account.gid, "groups": list(account.groups)}
+
+
+def cleanup_directories(config: Config) -> tuple[str, ...]:
+    """Return the directories of the user's follower and stop hooks, for those that are files with an absolute path."""
+    job = Job.of(config.hooks)
+    commands = [each.command for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
+    programs = [each.program for each in commands if isinstance(each, Arguments)]
+    return tuple(os.path.dirname(each) for each in programs if os.path.isabs(each))
 
 
 def inherited(of_node: Mapping[str, str]) -> dict[str, str]:

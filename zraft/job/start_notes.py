@@ -12,15 +12,17 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from zraft.config import Config
-from zraft.config.job.definition import Hook, Job, Mode
+from zraft.config.environment import read_text
+from zraft.config.job.definition import Arguments, Hook, Job, Mode
 from zraft.config.job.edit import JobEdit
 from zraft.config.job.job_record import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.project_record import find_home
+from zraft.errors import ConfigError
 from zraft.job import bundled
 from zraft.job.checking.job_shell import programs_named
 from zraft.job.hook_names import hook_name
-from zraft.job.script_env import ScriptEnvironment
+from zraft.job.script_env import ScriptEnvironment, cleanup_directories
 from zraft.job.shell_words import code_files, simple_commands
 from zraft.system.links import is_below
 
@@ -28,6 +30,7 @@ _SYSTEM_LINKS = ("/bin", "/sbin", "/lib", "/lib64", "/etc", "/home", "/opt", "/s
 """Directories that are links on some systems. No deployment switches them."""
 _SYSTEM_TREES = ("/usr/bin", "/usr/sbin", "/usr/lib", "/usr/local/opt", "/opt/homebrew", "/snap", "/run/current-system")
 """Directories whose links belong to a package manager."""
+_HARM = "After a switch of that link, the new release's follower hook would have to stop the old service."
 
 
 def moved_program(file: Path, text: str, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> list[str]:
@@ -77,25 +80,68 @@ def scripts_behind_link(settings: Config) -> list[str]:
     """Return a warning if a deployment could make the follower hook run from another release than the leader hook.
 
     That happens if a hook's path leads through a symbolic link such as ``current``, which the deployment switches.
-    zraft remembers only the links of the working directory for the cleanup, and applies them only to the hook's program
-    and to relative paths.
+    zraft remembers the links of the working directory and of a cleanup hook's file. It applies them only to the hook's
+    program and to relative paths.
     """
     job = Job.of(settings.hooks)
-    cleanup_hooks = [each for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
-    if job.leader is None or not bundled.is_own(job.leader) or not cleanup_hooks:
-        return []
-    if bundled.job_mode(job) is Mode.SERVICE:
-        return []
-    harm = "After a switch of that link, the new release's follower hook would have to stop the old service."
-    for hook in (*cleanup_hooks, job.leader):
-        if link := _link_outside_of_directory(hook, settings):
-            fix = f"To prevent that, add --cwd {shlex.quote(link)}"
-            return [f"a hook is behind the link {link}, but its working directory is not. {harm} {fix}"]
+    cleanup_hooks = _cleanup_hooks_of_pair(job)
     for hook in cleanup_hooks:
-        if path := _absolute_path_behind_link(hook):
-            fix = "To prevent that, write the path relative to --cwd"
-            return [f"a hook's command has the absolute path {path}, which leads through a link. {harm} {fix}"]
-    return []
+        if warning := _command_behind_link(hook, settings):
+            return [warning]
+    if job.leader is None or not cleanup_hooks:
+        return []
+    link = _link_outside_of_directory(job.leader, settings)
+    if not link or (_is_file(job.leader) and any(is_below(each, [link]) for each in cleanup_directories(settings))):
+        return []
+    return [_directory_warning(link)]
+
+
+def refuse_follower_behind_link(file: Path, after: Config, edit: JobEdit) -> None:
+    """Raise `ConfigError` if the flags give a new follower hook that would follow a switched link.
+
+    The hook that `file` has already is not refused, so that a command which has worked can be repeated.
+    """
+    job = Job.of(after.hooks)
+    hook = job.follower
+    if "follower" not in edit.new_scripts or hook is None or hook not in _cleanup_hooks_of_pair(job):
+        return
+    if not (why := _command_behind_link(hook, after)):
+        return
+    before = load_file_alone(str(file), read_text(file, "the configuration")) if file.is_file() else None
+    saved = None if before is None else Job.of(before.hooks).follower
+    if saved is None or saved.command != hook.command:
+        raise ConfigError(f"--follower-script: {why}, or give the hook as a file without arguments")
+
+
+def _cleanup_hooks_of_pair(job: Job) -> list[Hook]:
+    """Return the user's cleanup hooks, if the leader hook may start a service that only they stop."""
+    if not bundled.is_own(job.leader) or bundled.job_mode(job) is Mode.SERVICE:
+        return []
+    return [each for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
+
+
+def _is_file(hook: Hook) -> bool:
+    """Return whether a hook's code is its program, with an absolute path. The keeper resolves the links in that."""
+    command = hook.command
+    return isinstance(command, Arguments) and os.path.isabs(command.program) and len(code_files(command)) == 1
+
+
+def _command_behind_link(hook: Hook, settings: Config) -> str:
+    """Return the warning on a cleanup hook whose code is behind a link, and is an argument or in a shell line."""
+    if _is_file(hook):
+        return ""
+    if link := _link_outside_of_directory(hook, settings):
+        is_absolute = _absolute_path_behind_link(hook) is not None
+        return _directory_warning(link, "write its path relative to the link, and " if is_absolute else "")
+    if path := _absolute_path_behind_link(hook):
+        fix = "To prevent that, write the path relative to --cwd"
+        return f"a hook's command has the absolute path {path}, which leads through a link. {_HARM} {fix}"
+    return ""
+
+
+def _directory_warning(link: str, first_step: str = "") -> str:
+    fix = f"To prevent that, {first_step}add --cwd {shlex.quote(link)}"
+    return f"a hook is behind the link {link}, but its working directory is not. {_HARM} {fix}"
 
 
 def _absolute_path_behind_link(hook: Hook) -> str | None:

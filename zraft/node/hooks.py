@@ -2,6 +2,7 @@
 
 import math
 import os
+import threading
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from zraft.config import Config
 from zraft.config.effective import Report
 from zraft.config.job.definition import Job
 from zraft.errors import StorageError
+from zraft.hooks.checking.preflight import CleanupNeeds
 from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.previous_runs import (
     LateReport,
@@ -36,7 +38,7 @@ from zraft.replica.environment import Guard
 from zraft.replica.replica import Replica
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.events import Publisher
-from zraft.wire.fitness import lost_hook_warning
+from zraft.wire.fitness import lost_hook_warning, obstacle_warning
 from zraft.wire.requests import FloatingIpView
 from zraft.wire.script_exit import ExitReason
 from zraft.wire.script_lease import HostLoss
@@ -108,6 +110,8 @@ class HostChecks:
     """Why this host cannot hold its floating IPs, and whether it lacks one, as the replica was last told."""
     _job_failure = ""
     """Why this host could not start the job, as the replica was last told."""
+    _cleanup_obstacle = ""
+    """The same for a follower hook that blocks."""
 
     def __init__(self, config: Config, node_id: NodeId) -> None:
         self.job = Job.of(config.hooks)
@@ -134,6 +138,36 @@ class HostChecks:
             logger.info("this node can start the job again")
         return True
 
+    def take_cleanup_obstacle(self) -> bool:
+        """Record what `preflight` has found about the follower hook; return whether that is new."""
+        if self.preflight is None or (obstacle := self.preflight.cleanup_obstacle) == self._cleanup_obstacle:
+            return False
+        self._cleanup_obstacle = obstacle
+        if obstacle:
+            logger.error("this node cannot run the follower hook: {}", obstacle)
+        else:
+            logger.info("this node can run the follower hook again")
+        return True
+
+    def exchange_check(self, new: HostChecks, *, has_job: bool) -> None:
+        """Take the health check of `new`. A job that is healthy here counts as such until the new check fails."""
+        result = self.result()
+        if new.checkup is not None and has_job and not (result.failure or result.is_unchecked):
+            new.checkup.presume_fit()
+        if self.checkup is not None:  # Ending it may take a moment, so the loop does not wait for that.
+            threading.Thread(target=self.checkup.close, daemon=True).start()
+        self.checkup = new.checkup
+
+    def exchange_files(self, new: HostChecks) -> None:
+        """Watch the files of `new`, which has the same leader hook."""
+        self.job = new.job
+        self.job_warnings = new.job_warnings
+        if self.preflight is not None:
+            self.preflight.env_files = () if new.preflight is None else new.preflight.env_files
+        elif new.preflight is not None:
+            self.preflight = new.preflight
+            self.preflight.start()
+
     def warnings(self) -> list[str]:
         """Return what the job lacks on this node. The cluster's health mentions that only for a standby."""
         # Each text is empty if there is no such problem, and the last line leaves the empty ones out.
@@ -142,7 +176,8 @@ class HostChecks:
         files = [f"{each}. Repair the file before any restart: the node does not start without it" for each in errors]
         why = "" if self.preflight is None else self.preflight.power_off_failure
         cannot_power_off = why and f"it cannot run the power-off hook: {why}"
-        return [*filter(None, (cannot_start, cannot_power_off, *files, *self.job_warnings))]
+        cannot_stop = self._cleanup_obstacle and obstacle_warning(self._cleanup_obstacle)
+        return [*filter(None, (cannot_start, cannot_stop, cannot_power_off, *files, *self.job_warnings))]
 
     def take_link_state(self, state: tuple[str, bool]) -> bool:
         """Record a state of `links`; return whether it is new.
@@ -160,6 +195,8 @@ class HostChecks:
         result = CheckResult() if self.checkup is None else self.checkup.result
         if self._job_failure:
             result = result._replace(job_failure=self._job_failure)
+        if self._cleanup_obstacle:
+            result = result._replace(cleanup_obstacle=self._cleanup_obstacle)
         failure, lacks_address = self._link_state
         return result if self.links is None else result._replace(link_failure=failure, lacks_address=lacks_address)
 
@@ -219,7 +256,9 @@ class Scripts(msgspec.Struct):
             self.replica.placement.fitness_changed()
         if links is not None and checks.take_link_state(links.state):
             self.replica.placement.fitness_changed()
-        if checks.take_preflight():
+        if reports:  # A run that starts or ends may change the release of the next cleanup.
+            self.watch_cleanup()
+        if checks.take_preflight() | checks.take_cleanup_obstacle():
             self.replica.placement.fitness_changed()
         self.deadline = math.inf if checkup is None else checkup.deadline
         if self._previous_guard_may_run and self.scheduler.cleanups.pending.lost:
@@ -228,6 +267,16 @@ class Scripts(msgspec.Struct):
                 self._look_at = now + LATE_SUCCESS_EVERY_MS
                 self._publish_late_reports(awaits_success=True)
             self.deadline = min(self.deadline, self._look_at)
+
+    @property
+    def cleanup_needs(self) -> CleanupNeeds | None:
+        """What the next run of the follower hook needs; None if that hook does not block."""
+        return CleanupNeeds.of(self.job.config, self.scheduler.settings, self.scheduler.cleanups.pending.links)
+
+    def watch_cleanup(self) -> None:
+        """Have the preflight check look at the follower hook in the release in which it would run now."""
+        if self.job.checks.preflight is not None:
+            self.job.checks.preflight.follow_cleanup(self.cleanup_needs)
 
     def reported(self, report: GuardReport) -> None:
         """Handle one report of the guard."""

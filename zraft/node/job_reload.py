@@ -2,6 +2,8 @@
 
 `read_job` builds the new job with the code of the node's start. `JobReloads` lets it wait while the old job retires
 (`zraft.hooks.deciding.retirement`), and then puts it in place. The guard stays: each order carries all that it needs.
+
+The running job never sees the health check and the hooks that only notify, so a change of only those ends no job.
 """
 
 import threading
@@ -18,10 +20,16 @@ from zraft.config.environment import read_text
 from zraft.config.job.job_record import saved_checksum
 from zraft.errors import ConfigError
 from zraft.hooks.checking.host_loss import host_loss
+from zraft.hooks.checking.preflight import CleanupNeeds
+from zraft.hooks.deciding.retirement import passes_failure_on
 from zraft.hooks.programs import HookSettings, hook_settings
 from zraft.hooks.running.guard_process import GuardProcess
 from zraft.job.checking.start_check import check_hooks, with_bundled
+from zraft.job.compare import EXCHANGED_IN_PLACE, part_of
 from zraft.node.hooks import HostChecks, Scripts
+from zraft.node.preflight_watch import cleanup_obstacle
+from zraft.wire.fitness import obstacle_refusal
+from zraft.wire.requests import JobEffect
 
 
 class NewJob(NamedTuple):
@@ -33,10 +41,15 @@ class NewJob(NamedTuple):
     shown: dict[str, Setting]
     """The settings under ``hooks``, as the node reports them."""
     path_checksum: int | None
+    cleanup_obstacle: str
+    """Why its follower hook could not take over the pending cleanup of the old job; empty if it could."""
 
 
-def read_job(running: Config, old: HookSettings, checksum: str) -> NewJob:
-    """Return the job in the node's file, if that has this checksum; raise `ConfigError` otherwise. This may block."""
+def read_job(running: Config, old: HookSettings, checksum: str, links: str) -> NewJob:
+    """Return the job in the node's file, if that has this checksum; raise `ConfigError` otherwise. This may block.
+
+    `links` are those of the pending cleanup.
+    """
     if not running.path:
         raise ConfigError("it has no configuration file")
     text = read_text(Path(running.path), "the configuration")
@@ -55,7 +68,8 @@ def read_job(running: Config, old: HookSettings, checksum: str) -> NewJob:
     if has_other_command and checks.preflight is not None and checks.preflight.failure:
         raise ConfigError(f"the job could not start: {checks.preflight.failure}")
     shown = {key: each for key, each in settings_of(written, old.node).items() if _is_of_job(key)}
-    return NewJob(config, settings, checks, shown, saved_checksum(config))
+    obstacle = cleanup_obstacle(CleanupNeeds.of(config, settings, links))
+    return NewJob(config, settings, checks, shown, saved_checksum(config), obstacle)
 
 
 def _is_of_job(key: str) -> bool:
@@ -71,19 +85,61 @@ class JobReloads:
         self._guard = guard
         self._waiting: NewJob | None = None
 
+    def refusal(self, new: NewJob) -> str:
+        """Return why the running job must not be stopped for `new`; empty if it may be, or need not be."""
+        old = self._scripts.scheduler.settings
+        obstacle = self._scripts.replica.placement.condition.cleanup_obstacle
+        if not obstacle or self.effect(new) is JobEffect.NONE:
+            return ""
+        # After a repair, the new follower hook does what the old one cannot.
+        return obstacle_refusal(old.node, new.cleanup_obstacle if passes_failure_on(old, new.settings) else obstacle)
+
+    def effect(self, new: NewJob) -> JobEffect:
+        """Return what `accept` would do to a job that runs here."""
+        scheduler = self._scripts.scheduler
+        if not (scheduler.life.is_holder and scheduler.settings.has_job) or self._changes(new) <= EXCHANGED_IN_PLACE:
+            return JobEffect.NONE
+        return JobEffect.RESTART if new.settings.has_job else JobEffect.REMOVAL
+
     def accept(self, new: NewJob) -> bool:
         """Let `new` replace the job, and any that waits; return whether it differs from the job in effect."""
-        job = self._scripts.job
-        report = job.report
-        is_same = (
-            not any(differences(report.settings, _with_job(report, new).settings))
-            and report.path_checksum == new.path_checksum
-            and self._scripts.scheduler.settings.programs == new.settings.programs  # An edited sample differs here.
-        )
-        logger.info("reload: the job {}", "is unchanged" if is_same else "has changed")
-        self._waiting = None if is_same else new
-        self._scripts.replica.placement.retire(None if is_same else new.settings)
-        return not is_same
+        changes = self._changes(new)
+        differs = bool(changes) or self._scripts.job.report.path_checksum != new.path_checksum
+        logger.info("reload: the job {}", "has changed" if differs else "is unchanged")
+        must_wait = not changes <= EXCHANGED_IN_PLACE
+        self._waiting = new if must_wait else None
+        self._scripts.replica.placement.retire(new.settings if must_wait else None)
+        if differs and not must_wait:
+            self._exchange(new, changes)
+        return differs
+
+    def _changes(self, new: NewJob) -> set[str]:
+        """Return the keys directly below ``hooks`` in which `new` differs from the job in effect."""
+        report = self._scripts.job.report
+        changes = {part_of(key) for key, _, _ in differences(report.settings, _with_job(report, new).settings)}
+        if report.path_checksum != new.path_checksum and new.checks.checkup is not None:
+            changes.add("check")
+        # An edited sample, or another saved PATH, shows only in the programs. A timeout may follow from the check.
+        old = self._scripts.scheduler.settings
+        for event in {*old.programs, *new.settings.programs}:
+            if replace(old.program(event), timeout_ms=None) != replace(new.settings.program(event), timeout_ms=None):
+                changes.add(event)
+        return changes
+
+    def _exchange(self, new: NewJob, changes: set[str]) -> None:
+        """Take the health check and the hooks that only notify from `new`, beside the job."""
+        scripts = self._scripts
+        job = scripts.job
+        scripts.scheduler.exchange_hooks(new.settings)
+        if "check" in changes:
+            job.checks.exchange_check(new.checks, has_job=scripts.scheduler.life.is_holder)
+        job.checks.exchange_files(new.checks)
+        job.config = new.config
+        job.report = _with_job(job.report, new)
+        scripts.replica.placement.fitness_checked()
+        scripts.deadline = 0.0
+        self._on_change()
+        logger.info("reload: the new hooks are in effect")
 
     def turn(self) -> None:
         """Replace the job if nothing of the old one is left."""
@@ -102,6 +158,7 @@ class JobReloads:
         job.report = _with_job(job.report, new)
         self._guard.grace_ms = new.settings.grace_ms
         scripts.replica.placement.change_job()
+        scripts.watch_cleanup()
         scripts.deadline = 0.0
         self._on_change()
         logger.info("reload: the new job is in effect")

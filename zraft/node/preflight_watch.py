@@ -6,7 +6,7 @@ The *preflight check* finds out whether this host could start a hook, without ru
 import threading
 from collections.abc import Sequence
 
-from zraft.hooks.checking.preflight import Needs, why_cannot_run
+from zraft.hooks.checking.preflight import CleanupNeeds, Needs, why_cannot_clean_up, why_cannot_run
 from zraft.job.script_env import env_file_error
 from zraft.text import one_line
 
@@ -15,17 +15,25 @@ _FAILURE_LENGTH_MAX = 400
 """The longest text of a failure. It is short because each heartbeat carries it."""
 
 
+def cleanup_obstacle(hook: CleanupNeeds | None) -> str:
+    """Return why a follower hook could not start, in a form for heartbeats; empty if it could. This may block."""
+    return one_line(why_cannot_clean_up(hook))[:_FAILURE_LENGTH_MAX]
+
+
 class PreflightWatch:
     """Knows whether this host could start `job`, and read `env_files`. The job's first check runs at once."""
 
     def __init__(self, job: Needs | None, env_files: Sequence[str] = (), power_off: Needs | None = None) -> None:
         self._job = job
-        self._env_files = env_files
+        self.env_files = env_files
         self.file_errors: list[str] = []
         """Why `env_files` cannot be read. The node stays fit, since it still has the last good values."""
         self._power_off = power_off
         self.power_off_failure = ""
         """Why the power-off hook could not start. The node stays fit, since it needs that only after a lost host."""
+        self._cleanup: CleanupNeeds | None = None
+        self.cleanup_obstacle = ""
+        """Why the follower hook could not start. The node stays fit, since it can still run the job."""
         self._is_due = threading.Event()
         """Set to wake the thread before `EVERY_S` is over."""
         self._is_closed = False
@@ -41,6 +49,12 @@ class PreflightWatch:
         self._job = job
         self._is_due.set()
 
+    def follow_cleanup(self, hook: CleanupNeeds | None) -> None:
+        """Check this follower hook from now on, and at once if it is another one."""
+        if hook != self._cleanup:
+            self._cleanup = hook
+            self._is_due.set()
+
     def close(self) -> None:
         """Let the thread end. This does not wait for it, since it may hang."""
         self._is_closed = True
@@ -54,5 +68,6 @@ class PreflightWatch:
             self._is_due.wait(EVERY_S)
             self._is_due.clear()
             self.failure = self._check()
+            self.cleanup_obstacle = cleanup_obstacle(self._cleanup)
             self.power_off_failure = "" if self._power_off is None else one_line(why_cannot_run(self._power_off))
-            self.file_errors = [one_line(error) for error in map(env_file_error, self._env_files) if error]
+            self.file_errors = [one_line(error) for error in map(env_file_error, self.env_files) if error]

@@ -13,6 +13,7 @@ from zraft.job.script_env import env_files
 from zraft.machines.keys import rights
 from zraft.node import job_restart
 from zraft.node.background_reads import READ_MS_MAX, BackgroundReads
+from zraft.node.cleanup_look import CleanupLook
 from zraft.node.growth import check_growth
 from zraft.node.hooks import Scripts
 from zraft.node.job_reload import JobReloads, NewJob, read_job
@@ -20,7 +21,7 @@ from zraft.node.job_restart import Release
 from zraft.node.network.admission import Admission
 from zraft.node.network.connections import Connections
 from zraft.node.network.joins import Joins
-from zraft.node.release_link import ReleaseLink
+from zraft.node.release_link import WAIT_MS_MAX, ReleaseLink
 from zraft.node.reporting.counters import drops, to_peers
 from zraft.node.reporting.event_file import EventFile
 from zraft.replica.budget import by_clock
@@ -31,6 +32,7 @@ from zraft.wire.counters import Counters
 from zraft.wire.poller import Source
 from zraft.wire.requests import (
     CountersRequest,
+    DrainRequest,
     Hello,
     HooksRestart,
     JobReload,
@@ -42,6 +44,7 @@ from zraft.wire.requests import (
     QuorumEnds,
     Reply,
     StatusRequest,
+    TransferRequest,
 )
 
 
@@ -69,6 +72,7 @@ class ClientRequests:
         self._budget = by_clock(clock.now_ms)
         self._admission = Admission(self._replica.pending.access, self._transport, clock.now_ms)
         self.reads = BackgroundReads()
+        self._look = CleanupLook(scripts, self.reads, clock)
         self.reloads = JobReloads(scripts, guard, on_change=self._offer_rereading)
         self.release_link = ReleaseLink()
         self._offer_rereading()
@@ -86,7 +90,7 @@ class ClientRequests:
             for client, reply in self._event_file.answers():
                 self._transport.reply(client, reply)
 
-    def _receive(self, count_max: int) -> None:
+    def _receive(self, count_max: int) -> None:  # noqa: PLR0912 - a case for each kind of request
         """Route each request. `key` is the client's key; None for a client that needs none."""
         for client, request, batch, key in self._admission.requests(count_max, self._budget()):
             match request:
@@ -96,19 +100,21 @@ class ClientRequests:
                     self._grow(client, request.id, partial(self._join, client, request))
                 case MembershipChange() if request.add:
                     self._add(client, request, partial(self._replica.request, client, request, batch, key))
+                case TransferRequest() | DrainRequest(is_drained=True) | MembershipChange():
+                    self._look.before(partial(self._replica.request, client, request, batch, key))
                 case LinkFaults():
                     self._transport.reply(client, self._connections.faulty_links.apply(request))
                 case HooksRestart():
-                    self._read_release(partial(self._restart_script, client, request))
+                    self._look.before(partial(self._read_release, partial(self._restart_script, client, request)))
                 case JobReload():
-                    self._reload(client, request)
+                    self._look.before(partial(self._reload, client, request))
                 case QuorumEnds():
                     self._replica.placement.expect_quorum_loss()
                     self._transport.reply(client, Reply(request.id, Outcome.DONE))
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counters()))
                 case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
-                    self._tell_settings(client, request)
+                    self._look.before(partial(self._tell_settings, client, request), WAIT_MS_MAX)
                 # A replica that the DNS name does not lead to names itself in this way.
                 case Hello(unlisted=(node, boot_id)) if key is None and self._connections.name_watch is not None:
                     self._connections.name_watch.heard(Process(node, boot_id), self._clock.now_ms())
@@ -143,15 +149,22 @@ class ClientRequests:
         self._transport.reply(client, joins.answer(request, self._clock.now_ms()))
 
     def _reload(self, client: bytes, request: JobReload) -> None:
-        """Read the node's file, and answer whether its job differs, or why that is refused."""
+        """Read the node's file, and answer as `JobReload` says, or why its job is refused."""
 
         def accept(new: NewJob) -> None:
-            self._transport.reply(client, Reply(request.id, Outcome.DONE, self.reloads.accept(new)))
+            if why := self.reloads.refusal(new):
+                refuse(why)
+            else:
+                result = self.reloads.effect(new) if request.is_trial else self.reloads.accept(new)
+                self._transport.reply(client, Reply(request.id, Outcome.DONE, result))
 
         def refuse(why: str) -> None:
             self._transport.reply(client, Reply(request.id, Outcome.INVALID, message=why))
 
-        read = partial(read_job, self._job.config, self._scripts.scheduler.settings, request.checksum)
+        scheduler = self._scripts.scheduler
+        read = partial(
+            read_job, self._job.config, scheduler.settings, request.checksum, scheduler.cleanups.pending.links
+        )
         self.reads.begin(read, accept, refuse, self._clock.now_ms())
 
     def _read_release(self, then: Callable[[Release], None], limit_ms: int = READ_MS_MAX) -> None:
@@ -174,9 +187,8 @@ class ClientRequests:
 
     def _offer_rereading(self) -> None:
         """Let the scheduler have each `env_file` read again, before the run that follows a failed one."""
-        if env_files(self._job.config):
-            reread = partial(self._read_release, self._releases.start_run, job_restart.REREAD_MS_MAX)
-            self._scripts.scheduler.rereading.begin = reread
+        reread = partial(self._read_release, self._releases.start_run, job_restart.REREAD_MS_MAX)
+        self._scripts.scheduler.rereading.begin = reread if env_files(self._job.config) else None
 
     def _update_report(self, release: Release) -> None:
         """Put the checksums of a release's `env_file`s into the settings that this node reports."""

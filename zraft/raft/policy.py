@@ -45,6 +45,8 @@ class Standing(msgspec.Struct, frozen=True, gc=False):
     """Whether the rank may rise in a moment."""
     is_pending: bool = False
     """Whether a failback to the node must wait."""
+    stays: bool = False
+    """Whether the node could not end its work, so that as a fit leader it begins no transfer by itself."""
     is_on_probation: bool = False
     """Whether the node has lost leadership by its own fault, and not recovered. Other nodes are tried first."""
     wants_writes: bool = False

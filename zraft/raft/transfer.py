@@ -286,6 +286,8 @@ class LeadershipTransfer:
             return
         if self._failback.awaits_writes(connected):
             self._disk.write_now_and_then()
+        if own.stays and own.rank is Rank.FIT:
+            return
         better = self.better_successors()
         preferred = better or (self._due_for_failback() if is_fit else [])
         able = [peer for peer in preferred if self._may_try(peer, was_planned=was_planned)]

@@ -16,6 +16,8 @@ from typing import NamedTuple
 
 PROJECT_PATH = "_ZRAFT_PROJECT_PATH"
 """The variable in which a node names further entries of PATH that are the project's. The hook does not get it."""
+CLEANUP_DIRECTORIES = "_ZRAFT_CLEANUP_DIRECTORIES"
+"""The variable with a JSON list of the directories that hold the cleanup hooks' files. The hook does not get it."""
 SNAPSHOT = "_ZRAFT_LINKS"
 """The variable with the snapshot that a run follows."""
 TAKE_SNAPSHOT = "_ZRAFT_LINKS_OF"
@@ -35,12 +37,16 @@ class Start(NamedTuple):
 def pinned(cwd: str, argv: Sequence[str], env: Mapping[str, str], snapshot: str = "") -> Start:
     """Return a start without the links in its directory, and in the project's entries of PATH. This may block.
 
-    The working directory decides which links are resolved, so all hooks with the same directory see the same paths.
-    A `snapshot` only says where those links pointed.
+    The working directory and the files of the cleanup hooks decide which links are resolved, so all hooks with the same
+    directory see the same paths. A `snapshot` only says where those links pointed.
     """
     links = _Links(snapshot)
     start = Start(links.resolve(cwd), [*argv], dict(env))
     links_of_cwd = [*links.found()]
+    for each in json.loads(start.env.pop(CLEANUP_DIRECTORIES, "[]")):
+        if each not in _MERGED_INTO_USR:
+            links.resolve(each)
+    links_of_programs = [*links.found()]
     # Only the entries of PATH below these directories belong to the release.
     project_roots = [cwd, *links_of_cwd, *start.env.pop(PROJECT_PATH, "").split(os.pathsep)]
     if "PATH" in env:
@@ -52,9 +58,14 @@ def pinned(cwd: str, argv: Sequence[str], env: Mapping[str, str], snapshot: str 
         start.env["PWD"] = start.cwd
     directory, name = os.path.split(argv[0])
     # Resolve only the program's directory. The file itself may be a link that must stay, as the python of a venv is.
-    if is_below(directory, links_of_cwd):
+    if is_below(directory, links_of_programs):
         start.argv[0] = os.path.join(links.resolve(directory), name)
     return start
+
+
+def cleanup_variables(directories: Sequence[str]) -> dict[str, str]:
+    """Return the variable that tells `pinned` of these directories of cleanup hooks; none without any. No I/O."""
+    return {CLEANUP_DIRECTORIES: json.dumps(directories)} if directories else {}
 
 
 def take_snapshot(directories: Iterable[str]) -> str:
@@ -81,19 +92,6 @@ def as_it_stood(path: str, snapshot: str) -> str:
         real = os.path.normpath(os.path.join(real, name))
         real = targets.get(real, real)
     return real
-
-
-def on_the_way_to(directory: str, snapshot: str) -> str:
-    """Return the part of a snapshot that has the links on the way to an absolute directory. No I/O."""
-    targets = _targets(snapshot)
-    passed = {}
-    real = "/"
-    for name in filter(None, directory.split("/")):
-        real = os.path.normpath(os.path.join(real, name))
-        if real in targets:
-            passed[real] = targets[real]
-            real = targets[real]
-    return _as_snapshot(passed)
 
 
 def is_switched(one: str, other: str) -> bool:

@@ -281,14 +281,25 @@ class CleanUp(msgspec.Struct, frozen=True, array_like=True):
     id: int
 
 
+class JobEffect(StrEnum):
+    """What a reload does to the job that runs on a node."""
+
+    NONE = "none"
+    """No job runs there, or it keeps running."""
+    RESTART = "restart"
+    REMOVAL = "removal"
+
+
 class JobReload(msgspec.Struct, frozen=True, array_like=True):
     """Asks a node to take the section ``hooks`` of its own file, if that file has this SHA-256.
 
-    The result says whether the job differs. If so, `Condition.is_changing_job` is set until the new one is in effect.
+    The result says whether the job differs. `Condition.is_changing_job` is set until the new one is in effect.
     """
 
     id: int
     checksum: str
+    is_trial: bool = False
+    """Whether to change nothing. The result is then a `JobEffect`, unless the job would be refused."""
 
 
 class HooksRestart(msgspec.Struct, frozen=True, array_like=True):

@@ -32,6 +32,7 @@ from zraft.raft.types import NodeId
 from zraft.releases import is_old_release
 from zraft.text import spoken
 from zraft.wire import split_brain
+from zraft.wire.fitness import obstacle_text
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
 from zraft.wire.script_lease import RunState
 from zraft.wire.sides import leading, rival_sides, side_of, unrelated_leaders
@@ -118,12 +119,23 @@ def _with_leader(job: JobState, processes: Processes, leader: Status, before: No
         yield from _serving(nodes, processes, leader, who)
         if job.phase is not Phase.STOPPED:  # Many checks fail without the job. The warnings of the nodes name them.
             yield from _degraded_by(Kind.UNFIT, *unfit_nodes(nodes, leader))
+        yield from _degraded_by(Kind.UNFIT, *_about_obstacle(leader))
         yield from _job_fault(job)
         if job.fault is None:
             yield Finding(Kind.JOB_STATE, Level.OK, advice=_about_job(job))
         if power_off := holder_words.outcome(job.facts.lease.power_off):
             yield Finding(Kind.JOB_STATE, Level.OK, advice=power_off)
         yield Finding(Kind.NOTE, Level.OK, advice=_notes(job, leader))
+
+
+def _about_obstacle(leader: Status) -> tuple[str, ...]:
+    """Return why the job could not be stopped on its node; empty if it could."""
+    if leader.condition is None or not leader.condition.cleanup_obstacle:
+        return ()
+    return (
+        sentence(obstacle_text(leader.node, leader.condition.cleanup_obstacle)),
+        "The job cannot move or restart until you repair that hook, or put its file back.",
+    )
 
 
 def _job_fault(job: JobState) -> Iterator[Finding]:

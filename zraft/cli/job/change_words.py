@@ -7,21 +7,21 @@ configurations. Its `edit` is what the user has typed, and its `differences` are
 """
 
 import os
-from collections.abc import Iterator
-from fnmatch import fnmatch
+from collections.abc import Iterator, Mapping
 from typing import Any
 
+from zraft.admin.observe import drift
 from zraft.cluster.job.change import Change
 from zraft.config import Hooks
 from zraft.config.effective import Report
 from zraft.config.job.definition import Job
-from zraft.config.job.edit import FLAGS
 from zraft.job import bundled
 from zraft.job.checking.summary import FILE_ARGUMENTS, is_hook_file
-from zraft.job.compare import Values, reported_job
+from zraft.job.compare import Values, part_of, reported_job
 from zraft.job.hook_names import name_in
 from zraft.job.saved_job import Difference, shown
 from zraft.job.shell_words import variables_read
+from zraft.raft.types import NodeId
 
 _PARTS = {
     "leader.command": "command",
@@ -44,18 +44,37 @@ def all_lines(change: Change) -> Iterator[str]:
 
 
 def short_lines(change: Change) -> list[str]:
-    """Return a line for each main part that changes, and for each setting that changes without a flag of its own."""
-    notable = [each for each in change.differences if each.key in _PARTS or not _is_typed(each.key, change)]
-    commands_first = sorted(notable, key=lambda each: each.key not in _PARTS)
+    """Return a line for each main part that changes, and then for each other setting."""
+    commands_first = sorted(change.differences, key=lambda each: each.key not in _PARTS)
     # Without empty lines and duplicates. If none is left, the raw differences are better than nothing.
     lines = [*dict.fromkeys(filter(None, (_line(each, change) for each in commands_first)))]
     if not lines:
-        lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in notable]
+        lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in change.differences]
     default_grace = ("grace_ms", Hooks().grace_ms)
     kept_settings = [
         f"{_name(key)} ({_text(key, value)})" for key, value in kept(change).items() if (key, value) != default_grace
     ]
     return [*lines, f"Kept: {', '.join(kept_settings)}"] if kept_settings else lines
+
+
+def outdated_lines(change: Change, outdated: Mapping[NodeId, list[str]]) -> list[str]:
+    """Return what else changes for the running nodes, because the file was edited after they had read it."""
+    told = {part_of(each.key) for each in change.differences}
+    if "floating_ips" in told:  # The leader hook holds them, and the follower hook removes them.
+        told |= {"leader", "follower"}
+    others = {name: [key for key in keys if part_of(key) not in told] for name, keys in outdated.items()}
+    texts = drift.by_text({name: [", ".join(keys)] for name, keys in others.items() if keys})
+    return [f"what runs on {names} differs from the saved job in {keys}" for keys, names in texts.items()]
+
+
+def reloaded_line(difference: Difference) -> str:
+    """Return the line of ``job reload`` for one key of the file."""
+    key, old, new = difference
+    if key == "leader.command" and new is None:
+        return f"Removed the job: {_text(key, old)}"
+    if key.endswith((".env", ".env_file_content")):  # Nodes report only checksums.
+        return f"{key.removesuffix('_content')}: other variables"
+    return str(difference)
 
 
 def kept(change: Change) -> Values:
@@ -120,11 +139,6 @@ def old_grace_notes(change: Change, running: Report) -> Iterator[str]:
         return
     old_s = (old.hooks().planned_grace_ms or old.grace_ms) / 1_000
     yield f"the current run is still stopped with the old grace of {old_s:g} s; --stop-grace applies from the next run"
-
-
-def _is_typed(key: str, change: Change) -> bool:
-    """Return whether a flag of the command has set this key."""
-    return any(fnmatch(f"hooks.{key}", FLAGS[field].key) for field in change.edit.flags)
 
 
 def _line(difference: Difference, change: Change) -> str:

@@ -35,7 +35,8 @@ def restart(
     """Restart the job on its node.
 
     The new run has today's code. Of the configuration, only each env_file is read again. If that file or the job's
-    program is broken, the old run goes on. The command waits until the new run is ready, and has lasted for --watch.
+    program is broken, or the follower hook cannot run, the old run goes on. The command waits until the new run is
+    ready, and has lasted for --watch.
 
     If hooks start and stop your service, the follower hook stops it, and the leader hook starts it in a new term,
     usually on the same node. For other jobs, there is no election, and the follower hook does not run.

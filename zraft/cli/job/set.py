@@ -38,8 +38,8 @@ def set_job(
     r"""Give this host a job, or change it.
 
     The command saves the change, has the running nodes of this host take it, and ends with the job's state. No node
-    restarts. If the job runs here, it is stopped by its old settings, and starts again on the same node. If the job is
-    unchanged, nothing happens.
+    restarts. If the job runs here, it is stopped by its old settings, and starts again on the same node. A change of
+    only the health check leaves it running. If the job is unchanged, nothing happens.
 
     CMD or --leader-script resets the settings of the old program, such as its mode and its stop signal. Other flags
     change only themselves. CMD gets the PATH of this shell, and the other variables of the shell that started the

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
+from typing import NamedTuple
 
 from zraft import __version__
 from zraft.admin.observe import drift
@@ -28,7 +29,7 @@ from zraft.storage.segments import LOCK_NAME
 from zraft.supervisor.control import ControlClient, listens
 from zraft.system import file_lock
 from zraft.system.clock import monotonic
-from zraft.wire.requests import JobReload, Outcome, Status
+from zraft.wire.requests import JobEffect, JobReload, Outcome, Status
 
 _ANSWER_S = 5.0
 _START_S = 10.0
@@ -42,6 +43,24 @@ _SLOW_S = 3.0
 
 class Refused(ConfigError):
     """No node has accepted the job."""
+
+
+class Accepted(NamedTuple):
+    """What the nodes do with a job that they have accepted."""
+
+    changed: list[NodeId]
+    """The nodes whose job differs."""
+    stopped_on: NodeId | None = None
+    """The node whose running job is stopped for the change."""
+    is_removal: bool = False
+    """Whether that node gets no other job."""
+
+    @property
+    def sentence(self) -> str:
+        """What happens to the running job, for people; empty if nothing does."""
+        if self.stopped_on is None:
+            return ""
+        return f"{'Stopping and removing' if self.is_removal else 'Restarting'} the job on {self.stopped_on}."
 
 
 class Reload:
@@ -80,17 +99,18 @@ class Reload:
         new = (name for name, report in self.reports.items() if reported_job(report).floating_ips is None)
         return [name for name in new if floating_ip.missing_capabilities(self._statuses[name].pid)]
 
-    def request(self, text: str) -> list[NodeId]:
-        """Ask the nodes to take the job in `text`, which is that of their file; return those whose job differs.
+    def request(self, text: str) -> Accepted:
+        """Ask the nodes to take the job in `text`, which is that of their file.
 
-        The node that has the job comes last. Otherwise a standby could start the old job in its place. Raises `Refused`
-        if no node has accepted, and `ZraftError` if only some have.
+        The node that has the job comes last. Otherwise a standby could start the old job in its place. But it is asked
+        first whether it would accept. Raises `Refused` if no node has accepted, and `ZraftError` if only some have.
         """
-        if self.is_supervised:
-            self._tell_supervisor()
         holders = [name for name, status in self._statuses.items() if _has_job(status)]
         standbys = [name for name in self._statuses if name not in holders]
         request = partial(JobReload, checksum=file_checksum(text))
+        effects = self._try(partial(request, is_trial=True), holders)
+        if self.is_supervised:
+            self._tell_supervisor()
         accepted: dict[NodeId, bool] = {}
         for group in filter(None, (standbys, holders)):
             replies = ask_nodes(self._settings, request, nodes=group, timeout_s=_ANSWER_S)
@@ -100,7 +120,20 @@ class Reload:
             if failures := refusals | {name: "no answer" for name in group if replies[name] is None}:
                 raise ZraftError(f"{'; '.join(_by_text(failures))}. To try again: zraft job reload")
             accepted |= {name: bool(each and each.result) for name, each in replies.items()}
-        return sorted(name for name, differs in accepted.items() if differs)
+        changed = sorted(name for name, differs in accepted.items() if differs)
+        stopped_on = next((name for name, each in effects.items() if each != JobEffect.NONE), None)
+        return Accepted(changed, stopped_on, JobEffect.REMOVAL in effects.values())
+
+    def _try(self, trial: Callable[[int], JobReload], holders: list[NodeId]) -> dict[NodeId, str]:
+        """Return the `JobEffect` on each of these nodes; raise `Refused` unless all of them would accept."""
+        replies = ask_nodes(self._settings, trial, nodes=holders, timeout_s=_ANSWER_S) if holders else {}
+        effects = {name: each.result for name, each in replies.items() if each and each.outcome == Outcome.DONE}
+        refusals = {
+            name: each.message if each else "no answer" for name, each in replies.items() if name not in effects
+        }
+        if refusals:
+            raise Refused(*_by_text(refusals))
+        return effects
 
     def _tell_supervisor(self) -> None:
         with ControlClient.of(self._settings) as control:

@@ -144,6 +144,8 @@ class CheckResult(NamedTuple):
     """Whether a floating IP of the job is not on this host; found in the same way."""
     job_failure: str = ""
     """Why the host could not start the job, by `zraft.hooks.checking.preflight`."""
+    cleanup_obstacle: str = ""
+    """Why a follower hook that blocks could not start; found in the same way."""
     is_failure_old: bool = False
     """Whether the check failed before the job started, and has not failed `fall` times since."""
     passed_after_loss: int = 0
@@ -210,6 +212,11 @@ class HealthCheck:
         # Until the first result is there, come back soon to look for it.
         self.deadline = min(self._state.deadline, now_ms + FIRST_POLL_MS if self.result.is_unchecked else inf)
         return self.result != before
+
+    def presume_fit(self) -> None:
+        """Count the check as passed until it has failed `fall` times, since it replaces one beside a running job."""
+        self._state.fit = True
+        self.result = self._state.result
 
     def set_variables(self, variables: Mapping[str, str]) -> None:
         """Give later runs these variables in place of `CheckSettings.env`."""

@@ -33,6 +33,11 @@ class LeaderHook:
         self.leftovers = Leftovers()
         """The processes that have outlived their hook, and the number of the newest lost run."""
 
+    def use(self, settings: HookSettings) -> None:
+        """Continue the same job with these settings."""
+        self._settings = settings
+        self.last.policy = settings.restart_policy
+
     @property
     def has_lost_processes(self) -> bool:
         """Whether the daemon of the newest run is gone, and no health check has passed since."""
@@ -63,7 +68,7 @@ class LeaderHook:
         `is_current` says that the report is about the leader hook's current run, which the node has not given up.
         """
         output = self.last.reported(run.event, run.term, report, now_ms, is_current=is_current)
-        program = self._settings.programs[run.event]
+        program = self._settings.program(run.event)
         if isinstance(report, Exited) and program.mode is Mode.SERVICE and not self.last.is_daemon:
             return output  # The keeper is ending the processes that the service has left.
         # With floating IPs, zraft-floating-ip wraps the command, and only that wrapper sees the command's processes.

@@ -96,6 +96,10 @@ class ConditionTracker:
         if earlier.probation.cause == "disk":
             self.probation.disk_stalled()
 
+    def use(self, settings: HookSettings) -> None:
+        """Continue the same job with these settings."""
+        self._settings = settings
+
     def tell_check(self, **fields: Unpack[ContextChanges]) -> None:
         """Change these fields of `check_context`."""
         self.check_context = self.check_context._replace(**fields)
@@ -148,6 +152,7 @@ class ConditionTracker:
             has_stuck_run=self._runs.stuck in self._runs.active,
             has_unfinished_run=has_job and "leader" in unfinished and not is_holder,
             is_changing_job=self._retirement.successor is not None,
+            cleanup_obstacle=check.cleanup_obstacle if self._life.state in IN_SERVICE else "",
         )
 
     @property

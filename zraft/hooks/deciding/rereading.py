@@ -50,6 +50,10 @@ class Rereading:
         """Keep the function that brings the newest values into use."""
         self._use = use
 
+    def forget(self) -> None:
+        """Drop the values that are waiting, since the hooks have got newer ones."""
+        self._use = None
+
     def use_newest(self) -> None:
         """Call the function that `keep` has stored, if there is one."""
         if (use := self._use) is not None:

@@ -28,6 +28,10 @@ class Retirement:
         self.stop_hook = Retry()
         """The retries of the stop hook, if `needs_stop_hook`."""
 
+    def use(self, settings: HookSettings) -> None:
+        """Continue the same job with these settings."""
+        self._settings = settings
+
     @property
     def needs_stop_hook(self) -> bool:
         """Whether the old job has no follower hook of the user, so that its stop hook must undo it."""
@@ -66,15 +70,12 @@ class Retirement:
     def _keeps_cleanup(self) -> bool:
         """Whether the old hooks must stay for a pending cleanup."""
         owed = [each for each in self._pending.owed if each.event]
-        return bool(owed) and not (owed[-1].has_failed and self._passes_failure_on)
-
-    @property
-    def _passes_failure_on(self) -> bool:
-        """Whether the new job may take over a failed cleanup: it repairs the hook, or that hook has opted out."""
-        old = self._settings
         new = self.successor
-        if new is None:
-            return False
-        is_repair = new.programs.get("leader") == old.programs.get("leader") and bool(new.cleanup.own)
-        has_same_hook = new.programs.get("follower") == old.programs.get("follower")
-        return is_repair or (not old.cleanup.blocking and (has_same_hook or not old.retries("follower")))
+        return bool(owed) and not (owed[-1].has_failed and new is not None and passes_failure_on(self._settings, new))
+
+
+def passes_failure_on(old: HookSettings, new: HookSettings) -> bool:
+    """Return whether a new job may take over a failed cleanup: it repairs the hook, or that hook has opted out."""
+    is_repair = new.programs.get("leader") == old.programs.get("leader") and bool(new.cleanup.own)
+    has_same_hook = new.programs.get("follower") == old.programs.get("follower")
+    return is_repair or (not old.cleanup.blocking and (has_same_hook or not old.retries("follower")))

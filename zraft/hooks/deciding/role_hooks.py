@@ -52,6 +52,22 @@ class RoleHooks:
         """Whether a run of the `follower` hook has ended in this process, with any result."""
         self.asked: list[str] = []
         """The events of the hooks that ``zraft job stop`` has asked for, and that are not ordered yet."""
+        self._is_hook_new = False
+        """Whether `leader_changed` was exchanged, and has yet to be told of the leader."""
+
+    def use(self, settings: HookSettings) -> None:
+        """Continue the same job with these settings."""
+        self._settings = settings
+
+    def exchanged(self, event: str) -> None:
+        """Forget what was due for a notifying hook that was added, replaced or removed."""
+        self.notifications.pop(event, None)
+        self.first_tries.pop(event, None)
+        if event == "leader_changed":
+            self.asked = [each for each in self.asked if each != event]
+            self.retries[event] = Retry()
+            self.following = Following()
+            self._is_hook_new = True
 
     def context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
         """Return the context for a run of a hook. `previous` is the last role; `role` is by default the lifecycle's."""
@@ -70,6 +86,9 @@ class RoleHooks:
             self.retries["leader_changed"].ordered(is_retry=False)
             self._leader_before = self.leader
             self.leader = now.leader
+            self._notify("leader_changed", now)
+        if now.leader is not None and self._is_hook_new:
+            self._is_hook_new = False
             self._notify("leader_changed", now)
         if now.role == Role.CANDIDATE and now.term > self._campaigned:
             self._campaigned = now.term
@@ -162,7 +181,7 @@ class RoleHooks:
             self.retries[run.event].finished(failure, now_ms)
         if run.event == "follower" and not failure and self._cleanups.has_hook and self._cleanups.due:
             self.retries["follower"].due_at = now_ms  # The cleanup of an earlier release is still pending.
-        return not failure and not self._settings.programs[run.event].is_bundled
+        return not failure and not self._settings.program(run.event).is_bundled
 
     def follow_again(self, recovery: Recovery) -> None:
         """Repeat `leader_changed` if a required check passes again, since the service may have lost its leader."""

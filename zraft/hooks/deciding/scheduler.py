@@ -11,6 +11,7 @@ nor the follower hook.
    follower hook has failed, a later `observe` repeats it, unless that failure is ignored.
 4. **An operator steps in**, with `restart`, `finish`, `stop` or `assume_stopped`.
 5. **The job changes.** `retire` ends the old one, and `change_job` then replaces all parts.
+   `exchange_hooks` changes only what the running job never sees.
 
 A *cleanup* is the run of the follower hook, or of the stop hook, that undoes a run of the leader hook. It must run in
 the release in which that run has started, so its order carries `links`: where the symbolic links pointed then.
@@ -36,7 +37,7 @@ from zraft.hooks.deciding.retirement import Retirement
 from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.deciding.stop_progress import StopProgress
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
-from zraft.hooks.programs import HookSettings
+from zraft.hooks.programs import HookSettings, Program
 from zraft.hooks.running.guard_reports import Ended, Failed, GuardReport, Output, RunReport, Skipped, Started, Stuck
 from zraft.raft.types import NodeId, Role, Term
 from zraft.text import without_colours
@@ -82,6 +83,8 @@ class HookScheduler:
         self._stop_retry_at = math.inf
         self.rereading = Rereading()
         """When the hooks get new values from an `env_file`."""
+        self._exchanged: dict[int, Program] = {}
+        """The hooks that were exchanged while they ran, by the number of the run."""
 
     # -- the role changes ----------------------------------------------------------------------------------------------
 
@@ -245,9 +248,9 @@ class HookScheduler:
         # A restart is over with the first report about the new run.
         is_restarting = self.node_condition.check_context.is_restarting and not is_current
         self.node_condition.tell_check(lost_run=self.leader_hook.leftovers.lost_run, is_restarting=is_restarting)
-        event = hook_event(run, self.settings.programs[run.event], report, output)
+        event = hook_event(run, self._exchanged.get(report.seq) or self.settings.programs[run.event], report, output)
         event = self.cleanups.follow(event, has_leader_hook_succeeded=self.leader_hook.last.course.has_succeeded)
-        if isinstance(report, Ended | Failed):
+        if isinstance(report, Ended | Failed) and report.seq not in self._exchanged:
             self._run_ended(run, report, output, now_ms, has_lease=has_lease)
         event = self.stop_progress.follow(event, now_ms)
         return self._with_why_job_ends(event, is_current=is_current)
@@ -374,6 +377,23 @@ class HookScheduler:
         return [] if retry is None else [self.runs.order(self.settings, "follower", retry, self.cleanups.pending.links)]
 
     # -- the job changes -----------------------------------------------------------------------------------------------
+
+    def use(self, settings: HookSettings) -> None:
+        """Continue the same job with these settings, which have the same leader hook and cleanup."""
+        self.settings = settings
+        for part in (self.role_hooks, self.leader_hook, self.retirement, self.node_condition):
+            part.use(settings)
+
+    def exchange_hooks(self, new: HookSettings) -> None:
+        """Take the notifying hooks and the check's start period from `new`. A run of an old hook may still finish."""
+        old = self.settings
+        changed = [event for event in ("candidate", "leader_changed") if old.program(event) != new.program(event)]
+        running = {seq: old.program(run.event) for seq, run in self.runs.active.items() if run.event in changed}
+        self._exchanged = running | {seq: each for seq, each in self._exchanged.items() if seq in self.runs.active}
+        self.use(replace(old, programs=new.programs, start_period_ms=new.start_period_ms))
+        self.rereading.forget()
+        for event in changed:
+            self.role_hooks.exchanged(event)
 
     def retire(self, successor: HookSettings | None) -> None:
         """Let these settings wait for the end of the present job; None calls a change off."""

@@ -41,7 +41,7 @@ from zraft.replica.requests.backup import Backups
 from zraft.replica.requests.expiry import Expiry
 from zraft.replica.requests.job_stops import JobStops
 from zraft.replica.requests.members import MembershipRequests
-from zraft.replica.requests.successors import drain_refusal, pause_refusal, why_not_leader
+from zraft.replica.requests.successors import drain_refusal, pause_refusal, why_job_stays, why_not_leader
 from zraft.replica.requests.watches import Watches
 from zraft.replica.upgrades.feature_level import LevelRaiser
 from zraft.replica.usage import Usage
@@ -604,6 +604,9 @@ class PendingRequests:
             return
         if request.target == self._raft.id:
             self.asked_to_lead()
+        elif why := why_job_stays(role, self._machines):
+            self._refuse(client, request.id, Outcome.INVALID, why)
+            return
         target = self._raft.transfer(request.target, now, BY_COMMAND)
         if target is None:
             why = "no node can take over" if request.target is None else why_not_leader(request.target, role)
