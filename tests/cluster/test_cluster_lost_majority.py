@@ -211,6 +211,7 @@ def test_recovery_refuses_while_another_founding_serves_at_the_addresses_of_the_
     reply = Reply(1, Outcome.DONE, msgspec.to_builtins(nodes.status(nodes.led())), None)
     monkeypatch.setattr(other_sides, "ask", lambda *_, **__: {"n1": reply})
     hosts = [MemberHost(node, Endpoints("ipc://p", "ipc://c", "ipc://e"), "old disk") for node in VOTERS]
+    hosts.append(MemberHost("n1", None, nodes.led().replica.raft.settings.disk_id))  # The survivor has met it.
     with pytest.raises(InvalidRequest, match="leads another cluster with this id"):
         other_sides.refuse_if_served(stopped.config, hosts)
 

@@ -106,7 +106,8 @@ def _ask_until_settled(config: Config, hosts: Sequence[MemberHost]) -> _Answers:
 
 def _related(config: Config, hosts: Sequence[MemberHost], warnings: list[str]) -> Iterator[Status]:
     """Yield the status of each node of a related side that answers; raise `InvalidRequest` if a stranger leads."""
-    disk_ids = {host.disk_id for host in hosts if host.disk_id}
+    # The directories of another founding are recorded without an address.
+    disk_ids = {host.disk_id for host in hosts if host.disk_id and host.endpoints is not None}
     unasked = {(host.node, host.endpoints.client) for host in hosts if host.endpoints is not None}
     while unasked:
         asked: dict[NodeId, str] = dict(sorted(unasked))  # A name may have had several addresses.
