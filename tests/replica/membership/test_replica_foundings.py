@@ -6,7 +6,7 @@ from tests.replica.membership.emptied_nodes import LONG_MS, WAIT_MS, Nodes, foun
 from zraft.raft.messages import AppendEntries, Heartbeat, PreVote, PreVoteResponse, RequestVote
 from zraft.raft.types import Cause, Entry, EntryId, EntryKind
 from zraft.replica.membership.foundings import FOUNDED, Foundings
-from zraft.wire.generations import Generation, Presence, Side
+from zraft.wire.generations import ORIGINAL, Generation, Mark, Presence, Side
 from zraft.wire.requests import MembershipChange, Outcome
 
 
@@ -343,3 +343,11 @@ def test_other_founding_is_noticed_in_another_generation(source, asks, leader, i
     assert ("other" in rivals_of(nodes, "n1")) == is_noticed
     nodes.run(LONG_MS)
     assert not nodes.status(node).other_founding
+
+
+def test_node_that_stays_out_after_a_recovery_is_no_survivor_of_a_founding():
+    nodes = used()
+    replica = nodes["n1"].replica
+    replica.generations.store(Mark(ORIGINAL, (), stays_out_for=("n3",)))
+    replica.receive("n2", Presence(1, Side(Generation(5, 7), "n2", ("n2",), ("other",)), "ipc://other"))
+    assert not nodes.status(nodes["n1"]).other_founding
