@@ -137,3 +137,12 @@ def test_command_waits_for_the_stop_grace_of_the_running_node(monkeypatch):
     control.ask.return_value.result = {"nodes": [{}, {"stop_grace_ms": GRACE_MS}]}
     ask_to_stop(control, Mock(), "stop", "n2", 30)
     control.ask.assert_called_with("stop", "n2", timeout_s=330)
+
+
+def test_stopped_node_stays_stopped_although_it_exits_with_1():
+    """That is its exit code after a follower hook has failed."""
+    node = started()
+    node.stop(0)
+    node.process.returncode = 1
+    node.handle_exit(0)
+    assert (node.state, node.reason, node.deadline_ms) == ("stopped", "", None)
