@@ -89,7 +89,7 @@ class Hosts:
 
     def recover_c(self) -> None:
         self.stop("abc")
-        self["c"].zraft("cluster", "recover", "--yes-lose", self.id)
+        self["c"].zraft("cluster", "recover", "--keep-key", "app", "--yes-lose", self.id)
         self.start("c")
         eventually("the script of c", lambda: any(token > 1_000_000 for _, token in self.led()), SOON_S)
 
@@ -137,7 +137,8 @@ def test_night_goes_as_the_manual_tells_it(here: Host, ending: str, value: bytes
     hosts["c"].zraft("cluster", "up", "--detach")
     for name, command, shown in [*steps("After the loss of a majority"), *steps(ending)]:
         typed = re.sub(r"tcp://\S+", f"{hosts.listen[name][1]} --id {name} --leader-script {hosts.script}", command)
-        typed = typed.replace("cluster recover", f"cluster recover --yes-lose {hosts.id}").replace("TOKEN", token)
+        typed = typed.replace("cluster recover", f"cluster recover --keep-key app --yes-lose {hosts.id}")
+        typed = typed.replace("TOKEN", token)
         said = " ".join(hosts[name].run("sh", "-ec", f'zraft() {{ {" ".join(ZRAFT)} "$@"; }}; {typed}').split())
         assert all(" ".join(part.split()) in said for part in shown), f"{command}: {said}"
         token = next(iter(re.findall(r"zraft1\w+", said)), token)
