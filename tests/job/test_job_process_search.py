@@ -2,7 +2,6 @@
 
 import os
 import subprocess
-import sys
 
 import pytest
 
@@ -11,14 +10,13 @@ from zraft.config import Config, HookCheck, HookProgram, Hooks
 from zraft.errors import ConfigError
 from zraft.job.checking.process_search import search_warnings
 from zraft.job.script_env import with_hidden_line
-from zraft.system import procfs
 
 JOB = ("python3", "bot.py")
 
 
 def warnings_of(check, *, in_foreground=True, leader=None, run=None, flag=""):
     hooks = Hooks(leader=leader, check=HookCheck(run or ("/bin/sh", "-c", check)))
-    own = [f"sudo zraft cluster up --check {check} -- {' '.join(JOB)}"] if in_foreground else ()
+    own = ("zraft", "cluster", "up", "--check", check, "--", *JOB) if in_foreground else ()
     return search_warnings(Config((), hooks=hooks, path="/srv/shop/.zraft/cluster.yaml"), own, flag)
 
 
@@ -32,9 +30,9 @@ def warnings_of(check, *, in_foreground=True, leader=None, run=None, flag=""):
         "sh -c 'pgrep -f bot.py'",
     ],
 )
-def test_search_that_finds_the_wrapper_of_a_start_is_warned_of(check):
+def test_search_that_finds_a_start_in_the_foreground_is_warned_of(check):
     (warning,) = warnings_of(check)
-    assert "-f also finds the command line of the command that starts zraft" in warning and "bot" not in warning
+    assert "-f also finds the command line of this command" in warning and "bot" not in warning
     assert warnings_of(check, in_foreground=False) == []
 
 
@@ -65,10 +63,10 @@ def test_nodes_and_the_holder_of_an_address_are_found_without_a_foreground():
     assert "holder of the floating IP" in warnings_of("pgrep -f bot.py", in_foreground=False, leader=holder)[0]
 
 
-def test_flag_that_is_certain_to_find_the_wrapper_is_refused():
-    with pytest.raises(ConfigError, match="--check: pgrep -f also finds the command line of the command that starts"):
+def test_flag_that_is_certain_to_find_the_start_is_refused():
+    with pytest.raises(ConfigError, match="--check: pgrep -f also finds the command line of this command"):
         warnings_of("pgrep -f bot.py", flag="--check")
-    assert warnings_of("pgrep -u app -f bot.py", flag="--check"), "the wrapper may have another user"
+    assert warnings_of("pgrep -u app -f bot.py", flag="--check"), "zraft may have another user"
     assert warnings_of("pgrep -f shop", in_foreground=False, flag="--check")
 
 
@@ -99,16 +97,3 @@ def test_hidden_line_runs_as_it_is_written(words):
 )
 def test_other_commands_stay_as_they_are(argv):
     assert with_hidden_line(argv, {}) == (argv, {})
-
-
-@pytest.mark.skipif(not procfs.is_mounted(), reason="needs /proc")
-@pytest.mark.parametrize("words", [["--check", "pgrep -f é"], ["--check=pgrep -f é"], ["--", "pgrep", "é"]])
-def test_process_hides_the_words_of_the_job_and_still_knows_them(words):
-    code = (
-        "import sys; from zraft.system.command_line import *; hide_from(['--check']);"
-        " print(*visible_lines()[:2], sys.argv[-1], sep=chr(0), end='')"
-    )
-    command = [sys.executable, "-c", code, "--dir", "ü"]
-    own, parent, last = subprocess.check_output([*command, *words], text=True).split("\0")
-    assert (own, last) == (" ".join(command), words[-1])
-    assert parent == " ".join(procfs.arguments(os.getpid())).rstrip()

@@ -14,7 +14,6 @@ from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.executables import write_program, write_script
 from zraft.hooks.programs import VARIABLES
 from zraft.job.script_env import SHIM_DIRECTORY
-from zraft.system import procfs
 
 pytestmark = pytest.mark.processes
 PROBE = """#!{python} -S
@@ -160,10 +159,12 @@ def test_no_log_level_writes_the_arguments(clusters: Cluster):
     assert [path for path in files if b"hunter2" in path.read_bytes()] == [] and "hunter2" not in events
 
 
-@pytest.mark.skipif(not (procfs.is_mounted() and shutil.which("pgrep")), reason="needs /proc and pgrep")
-def test_check_finds_neither_its_shell_nor_a_start_in_the_foreground(clusters: Cluster):
+@pytest.mark.skipif(not shutil.which("pgrep"), reason="needs pgrep")
+def test_check_does_not_find_its_shell_and_is_refused_if_it_finds_a_start_in_the_foreground(clusters: Cluster):
     check = f"pgrep -f absent-{clusters.place.name} >> found; echo $? >> codes"
-    clusters.ready("--nodes", "1", "--check", check, "--", "sleep", "600")
+    start = ("--nodes", "1", "--check", check, "--", "sleep", "600")
+    assert "--check: pgrep -f also finds" in clusters.run("cluster", "up", *start, code=2).stderr
+    clusters.up(*start)
     codes = clusters.place / "codes"
     assert eventually("the check has run", lambda: codes.exists() and codes.read_text()).split()[0] == "1"
 

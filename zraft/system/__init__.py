@@ -30,7 +30,6 @@ module          what                                  without the calls of Linux
 `traffic`       the bytes in flight on a connection   unknown; a slow network counts as a silent node
 `neighbours`    ask for an IP address, announce it    none: a floating IP is refused
 `procfs`        what ``/proc`` says of processes      unknown
-`command_line`  hides arguments from ``ps``           they stay visible
 `identity`      prove that a process has ended        no proof
 `run_queue`     the time spent waiting for a CPU      always 0
 `libc`          C functions that Python lacks         a missing function fails like any other call

@@ -12,7 +12,8 @@ Reading order:
 4. `events`: what a node publishes. `event_types` has the data of each kind of event, and `event_reading` decodes it.
    `confidential`: texts that not every client key may see. `hook_output` removes what hooks have printed.
 5. `script_lease`: the log entries of the script lease, and the notices that prove its end. `job_stop`: the entries that
-   stop and start the job. `power_off`: what a leader with a power-off hook reports.
+   stop and start the job. `last_stop`: what a node has heard about the job's last stop. `power_off`: what a leader with
+   a power-off hook reports.
 6. Further messages: with `comparison` nodes compare their states, with `moves` a member changes its address, and
    `generations` tell a recovered cluster from the old one. With `query_watch` a client waits until the answer to a
    query changes.

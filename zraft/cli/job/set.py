@@ -11,7 +11,6 @@ from zraft.cli.common.usage import job_of
 from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
 from zraft.cli.job.restart import Watch
 from zraft.errors import ConfigError
-from zraft.system import command_line
 lazy from zraft.cli.job.editor import Editor
 
 Force = Annotated[bool, typer.Option("--force", help="Save the change even if a node of this host does not answer.")]
@@ -59,8 +58,6 @@ def set_job(
         raise ConfigError("--watch needs --wait")
     file = file_to_change(directory, config_file)
     edit = flags.edit(job_of(context), file.parent)
-    # A health check that searches processes must not find the job's words in this one.
-    command_line.hide_from([*map(edit.flag_of, edit.flags)])
     if not (edit.flags or floating_ip):
         raise ConfigError("there is nothing to set; give a flag or a command, as in: zraft job set -- python3 job.py")
     editor = Editor(file, directory, dry_run=dry_run, as_json=as_json, force=force)

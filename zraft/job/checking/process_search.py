@@ -1,8 +1,7 @@
 """Warns of a health check that searches the command lines of processes, if it would find one of zraft's own.
 
-A check such as ``pgrep -f job.py`` should fail when the job is gone. zraft keeps the words of the job and of the check
-out of the command lines of the check's shell and of ``zraft cluster up``. But it cannot change that of a wrapper, such
-as ``sudo zraft cluster up``, and a node needs the path of its file. A check that finds one of those passes for ever.
+A check such as ``pgrep -f job.py`` should fail when the job is gone. But the words of the job and of the check are also
+in the command line of a ``zraft cluster up`` in the foreground. The check finds that, and passes for ever.
 """
 
 import os
@@ -16,7 +15,7 @@ from zraft.config import Config
 from zraft.config.job.definition import Check, Job
 from zraft.errors import ConfigError
 
-_STARTER = "the command that starts zraft"
+_THIS_COMMAND = "this command"
 _SEARCHERS = ("pgrep", "pkill")
 _FULL = re.compile(r"--full|-[a-z]*f[a-z]*")
 """The option with which pgrep and pkill search whole command lines."""
@@ -28,32 +27,32 @@ _DESCRIPTOR = re.compile(r"(?<=\s)[0-9](?=[<>])")
 _SEARCHED_BYTES = 1 << 14
 
 
-def search_warnings(config: Config, starters: Sequence[str] = (), flag: str = "") -> list[str]:
-    """Return a warning if the check would find a process of zraft, or one that has started zraft.
+def search_warnings(config: Config, own_line: Sequence[str] = (), flag: str = "") -> list[str]:
+    """Return a warning if the check would find a process of zraft.
 
-    `starters` has the command lines of a ``cluster up`` in the foreground and of its ancestors. `flag` is the flag that
+    `own_line` is the command line of this process if it keeps running. If it does so for good, `flag` is the flag that
     gives the check, if any.
 
     Raises
     ------
     ConfigError
-        The check of a flag would find one of the `starters`, and no option of pgrep can exclude that.
+        The check of a flag would find `own_line`, and no option of pgrep can exclude that.
     """
     job = Job.of(config.hooks)
     if job.check is None:
         return []
-    lines = dict.fromkeys(starters, _STARTER) | {f"zraft node run --config {config.path}": "a node"}
+    lines = {" ".join(own_line): _THIS_COMMAND, f"zraft node run --config {config.path}": "a node"}
     if job.leader is not None and job.floating_ips is not None:
         lines[" ".join(job.leader.argv)] = "the holder of the floating IP"
     for program, (*option_values, pattern) in _searches(_text_of(job.check)):
         for line, whose in lines.items():
-            if _matches(pattern, line):
+            if line and _matches(pattern, line):
                 option = flag or config.origins.get("hooks.check", "hooks.check")
                 text = (
                     f"{option}: {program} -f also finds the command line of {whose}, so the check cannot fail while"
                     f" that runs; begin the pattern with ^ and the job's program, or use {program} -x NAME"
                 )
-                if flag and whose == _STARTER and not option_values:
+                if flag and whose == _THIS_COMMAND and not option_values:
                     raise ConfigError(text)
                 return [text]
     return []

@@ -80,7 +80,7 @@ class FailedStopTrial:
         steps: list[Callable[[], object]] = [
             node.kill,
             partial(node.lose_power, "keep_all"),
-            lambda: node.process and node.process.stop(),
+            node.kill if node.process is None else node.process.stop,
             partial(self._ask, TransferRequest(1, None)),
             partial(self._ask, MembershipChange(1, remove=(holder,))),
         ]
