@@ -65,7 +65,7 @@ def test_public_names_are_those_that_the_packages_export(package: str) -> None:
     module = importlib.import_module(package)
     listed = {*re.findall(r"`(\w+)`", "".join(re.findall(rf"(?m)^\| `{package}` \|(.*)", PAGE)))}
     assert listed and all(getattr(module, name).__name__ == name for name in listed)
-    assert listed == {*getattr(module, "__all__", listed)} - {"__version__"}
+    assert listed == {*(getattr(module, "__all__", None) or listed)} - {"__version__"}
 
 
 def test_each_operation_of_the_store_has_its_twins() -> None:

@@ -164,9 +164,10 @@ def test_check_does_not_find_its_shell_and_is_refused_if_it_finds_a_start_in_the
     check = f"pgrep -f absent-{clusters.place.name} >> found; echo $? >> codes"
     start = ("--nodes", "1", "--check", check, "--", "sleep", "600")
     assert "--check: pgrep -f also finds" in clusters.run("cluster", "up", *start, code=2).stderr
+    assert not (clusters.directory / "cluster.yaml").exists()
     clusters.up(*start)
     codes = clusters.place / "codes"
-    assert eventually("the check has run", lambda: codes.exists() and codes.read_text()).split()[0] == "1"
+    eventually("the check finds nothing", lambda: codes.exists() and codes.read_text().split()[-1:] == ["1"])
 
 
 def test_broken_release_is_refused_or_watched_and_the_verdict_knows_the_standbys(clusters: Cluster):
