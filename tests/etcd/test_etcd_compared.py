@@ -49,7 +49,7 @@ class Requests:
         bound = self.random.choice(["min_mod", "max_mod", "min_create", "max_create"])
         return {
             **self.keys(),
-            **self.maybe(0.3, revision=self.near()),
+            **self.maybe(0.3, revision=max(0, self.near())),  # In a transaction, etcd calls a negative one compacted.
             **self.maybe(0.3, limit=self.random.randrange(-1, 4)),
             **self.maybe(0.4, sort_order=self.random.choice(["ASCEND", "DESCEND"])),
             **self.maybe(0.1, keys_only=True),

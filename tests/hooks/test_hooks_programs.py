@@ -81,6 +81,24 @@ def test_slower_cleanup_of_oneshot_counts(load: Load) -> None:
     assert parts(settings)[3] == ("stop", 20_000)
 
 
+@pytest.mark.parametrize(
+    ("hooks", "blocks", "is_before_signal", "is_lasting"),
+    [
+        ("leader: good.sh, follower: good.sh", True, True, True),
+        ("leader: {run: good.sh, mode: service}, follower: good.sh", True, False, True),
+        ("leader: good.sh, follower: {run: good.sh, on_failure: ignore}", False, False, True),
+        ("leader: {run: good.sh, mode: service}, follower: {run: good.sh, on_failure: ignore}", False, False, False),
+        ("leader: {run: good.sh, mode: oneshot}", False, False, True),
+        ("leader: good.sh", False, False, False),
+        ("leader: SAMPLE, follower: good.sh", False, False, False),
+    ],
+)
+def test_rule_of_the_cleanup(load, hooks, blocks, is_before_signal, is_lasting):
+    found = load("hooks: {" + hooks.replace("SAMPLE", str(bundled.DIRECTORY / "leader.sh")) + "}")
+    rule = hook_settings(found, "n1", {}).cleanup
+    assert (rule.blocks, bool(rule.before_signal), rule.is_lasting) == (blocks, is_before_signal, is_lasting)
+
+
 # -- users -------------------------------------------------------------------------------------------------------------
 
 

@@ -13,14 +13,14 @@ class Relay:
 
     def __init__(self, directory: Path, config: Config) -> None:
         self.cut = threading.Event()
-        self._listeners: list[socket.socket] = []
+        self._sockets: list[socket.socket] = []
         directory.mkdir()
         for node in config.nodes:
             real = Path(node.client.removeprefix("ipc://"))
             listener = socket.socket(socket.AF_UNIX)
             listener.bind(str(directory / real.name))
             listener.listen()
-            self._listeners.append(listener)
+            self._sockets.append(listener)
             threading.Thread(target=self._accept, args=(listener, str(real)), daemon=True).start()
         mount = 'mount --bind "$1" "$2" && shift 2 && exec "$@"'
         self.command = ["unshare", "--mount", "sh", "-c", mount, "sh", str(directory), str(real.parent)]
@@ -28,8 +28,8 @@ class Relay:
         another way to a node."""
 
     def close(self) -> None:
-        """Accept no more connections."""
-        for each in self._listeners:
+        """Accept no more connections, and close those that are open."""
+        for each in self._sockets:
             with suppress(OSError), each:
                 each.shutdown(socket.SHUT_RDWR)
 
@@ -46,6 +46,7 @@ class Relay:
             near.close()
             far.close()
             return
+        self._sockets += near, far
         for pair in ((near, far), (far, near)):
             threading.Thread(target=self._pump, args=pair, daemon=True).start()
 

@@ -82,7 +82,8 @@ def port(ending: ExitStack) -> Callable[..., Port]:
 @pytest.fixture
 def channel(ending: ExitStack) -> Callable[..., Channel]:
     def make(endpoint: str, keyring: Keyring | None, **options: bool) -> Channel:
-        return Channel(ending.enter_context(closing(Connector("test", 1, keyring))), endpoint, **options)
+        connector = ending.enter_context(closing(Connector("test", 1, keyring)))
+        return ending.enter_context(closing(Channel(connector, endpoint, **options)))
 
     return make
 
@@ -223,7 +224,8 @@ def test_proxy_without_a_server_is_no_refusal(channel, keyring) -> None:
 
 def test_port_without_an_authenticator_lets_nobody_in(ending, channel) -> None:
     endpoint = f"tcp://127.0.0.1:{free_port()}"
-    listener = ending.enter_context(closing(SocketFactory(secret(OLD)))).open(zmq.ROUTER, endpoint, {}, CLIENT)
+    factory = ending.enter_context(closing(SocketFactory(secret(OLD))))
+    listener = ending.enter_context(factory.open(zmq.ROUTER, endpoint, {}, CLIENT))
     listener.bind(endpoint)
     asking = channel(endpoint, secret(OLD), queues=True)
     asking.send(Hello(0))
@@ -236,11 +238,13 @@ def test_port_without_an_authenticator_lets_nobody_in(ending, channel) -> None:
 def test_self_test_passes_only_where_a_stranger_is_refused(ending, kind, host) -> None:
     factory, refused = ending.enter_context(closing(SocketFactory(secret(OLD)))), []
     authenticator = Authenticator(factory, lambda *why: refused.append(why))
-    guarded = factory.open(kind, "tcp://", {}, CLIENT)
+    ending.enter_context(authenticator.socket)
+    guarded = ending.enter_context(factory.open(kind, "tcp://", {}, CLIENT))
     guarded.bind(f"tcp://{host}:{free_port()}")
     authenticator.test(guarded)
     assert not refused, "the log does not report the test"
-    unguarded = ending.enter_context(closing(SocketFactory(secret(OLD)))).open(kind, "tcp://", {}, CLIENT)
+    other = ending.enter_context(closing(SocketFactory(secret(OLD))))
+    unguarded = ending.enter_context(other.open(kind, "tcp://", {}, CLIENT))
     unguarded.set(zmq.ZAP_ENFORCE_DOMAIN, 0)
     unguarded.bind(f"tcp://{host}:{free_port()}")
     with pytest.raises(ConfigError, match="has accepted an unknown key"):

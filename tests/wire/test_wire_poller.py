@@ -9,6 +9,7 @@ from threading import Thread
 import pytest
 import zmq
 
+from tests.support.contexts import KeepingContext
 from zraft.wire import sockets
 from zraft.wire.poller import Poller
 
@@ -17,7 +18,7 @@ PATIENCE_MS = 20_000
 
 @pytest.fixture
 def context() -> Iterator[zmq.Context]:
-    made = zmq.Context()
+    made = KeepingContext()
     yield made
     made.destroy(linger=0)
 

@@ -108,12 +108,12 @@ def test_word_in_a_pause_reaches_the_next_leader(hosts):
     hosts.until_started(leader)
 
 
-@pytest.mark.parametrize("after_ms", [3_000, 15_000])
-def test_new_leader_continues_the_wait_and_lets_a_living_holder_report(after_ms):
+@pytest.mark.parametrize("share", [0.1, 0.5, 0.95])
+def test_new_leader_continues_the_wait_and_lets_a_living_holder_report(share):
     hosts = blocking_pair(timeout_ms=15_000)
     hosts.lose("n1")
     first_at = hosts.now
-    hosts.run(after_ms)
+    hosts.run(share * hosts.lease_wait_ms)
     leader = transfer(hosts)
     settings = leader.scheduler.settings
     report_ms = (settings.yield_after_ms + settings.grace_ms + settings.kill_margin_ms) * 1.1 / 0.9

@@ -98,3 +98,12 @@ def test_during_a_pause_the_job_is_not_stopped_first(hosts):
     hosts.ask(hosts["n1"], REMOVE)
     hosts.led(other_than="n1")
     assert "n1" not in members(hosts)
+
+
+def test_removed_node_keeps_the_job_during_a_pause(hosts):
+    hosts.call(hosts["n1"], HooksPause(0, True))
+    removals = hosts["n1"].replica.placement.removals
+    removals.until = hosts.now + 1_000
+    assert not removals.is_leaving(hosts.now)
+    hosts.call(hosts["n1"], HooksPause(0, False))
+    assert removals.is_leaving(hosts.now)

@@ -153,7 +153,12 @@ def free_from(held: HeldLease | None, since_ms: float, shown: bool, others: Coll
     if held.unbounded and held.lease.node in others:
         # The hook may run without a deadline. Only a notice or the removal of its node ends the wait.
         return float("inf")
-    return since_ms + held.lease.handover_ms * (1 + drift) / (1 - drift)
+    return since_ms + with_drift(held.lease.handover_ms, drift)
+
+
+def with_drift(ms: float, drift: float) -> float:
+    """Return how long one clock must wait until `ms` have passed on any other; `drift` is `clock_drift_max`."""
+    return ms * (1 + drift) / (1 - drift)
 
 
 class Part(NamedTuple):
@@ -175,5 +180,4 @@ def parts(settings: HookSettings) -> list[Part]:
 
 def waits_ms(settings: HookSettings) -> int:
     """Return how long the next leader waits at most before it starts the job, allowing for clock drift."""
-    drift = settings.clock_drift_max
-    return math.ceil(settings.handover_ms * (1 + drift) / (1 - drift))
+    return math.ceil(with_drift(settings.handover_ms, settings.clock_drift_max))

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from math import ceil, inf
 from typing import NamedTuple
 
-from zraft.hooks.deciding.guarantee import free_from
+from zraft.hooks.deciding.guarantee import free_from, with_drift
 from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.deciding.previous_runs import NO_RUNS, PreviousRuns
 from zraft.hooks.deciding.scheduler import HookScheduler
@@ -365,7 +365,8 @@ class LeaseHolder:
         if held is not None and self._succeeded.term > held.lease.term:
             # Step 3: a living holder reports only to the leader, so it gets some time after this election too.
             report_ms = settings.yield_after_ms + settings.grace_ms + settings.kill_margin_ms
-            since = min(since, max(self._succeeded.at, since + report_ms - held.lease.handover_ms))
+            saved_ms = with_drift(held.lease.handover_ms - report_ms, settings.clock_drift_max)
+            since = min(since, max(self._succeeded.at, since - saved_ms))
         since = max(since, up_at)
         has_notice = held is not None and held.lease.term == self.notices.shown
         others = self._raft.peers
