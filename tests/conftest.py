@@ -120,6 +120,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.fast)
         if not any(item.get_closest_marker(name) for name in NOT_QUICK):
             item.add_marker(pytest.mark.quick)
+        elif item.get_closest_marker("processes"):
+            # Their threads outlive them, so what they leave open is collected at random, and would fail another test.
+            item.add_marker(pytest.mark.filterwarnings("default::ResourceWarning"))
         if item.get_closest_marker("thorough") or {*item.path.relative_to(HERE).parts} & {*SOAKED}:
             item.add_marker(pytest.mark.soak)
 

@@ -49,6 +49,7 @@ def new(tmp_path):
         stores = {"default": (database := store(f"sqlite:///{tmp_path}/jobs")), "memory": MemoryJobStore()}
         scheduler = kind(jobstores=stores, timezone="UTC", job_defaults={"misfire_grace_time": None})
         scheduler.engine = database.engine
+        stack.callback(database.engine.dispose)
         stack.callback(lambda: kind is BackgroundScheduler and scheduler.running and scheduler.shutdown())
         return scheduler
 
