@@ -83,6 +83,7 @@ class BlockingHost(Host):
         """The term of the last lease, and when this process first learned of a later term."""
         self._doubt = self._doubt._replace(up_at=-inf)
         self._is_doubt_remembered = self._doubt.has_failure
+        self._remembered_down_term = self._stored_down_term
         self._down_term = self._stored_down_term
         """The newest lease of the other host of which this process knows that its job is down."""
         self._word_term: Term = 0
@@ -270,9 +271,9 @@ class BlockingHost(Host):
         return self.node.raft.proposal is None and self.node.lease.last_holder.doubted is not None
 
     @property
-    def has_heard_failure(self) -> bool:
-        """Whether the node has heard that a stop has failed on the other host."""
-        return self._doubt.has_failure
+    def has_memory(self) -> bool:
+        """Whether the node has stored that a stop on the other host has failed, or that the job is down."""
+        return self._doubt.has_failure or self._stored_down_term > 0
 
     @property
     def heartbeat(self) -> Heartbeat | None:
@@ -342,7 +343,7 @@ class BlockingHost(Host):
         free_from = self.node.lease.free_from()
         is_own = lease.node == self.node.raft.id
         if (self._own_down if is_own else self._down_term) >= lease.term:
-            is_remembered = self._is_doubt_remembered and self._stored_down_term == lease.term
+            is_remembered = self._remembered_down_term == lease.term
             self.reached |= {Situation.REMEMBERED_STOP} if is_remembered else set()
             return "it waits for a job that it knows to be down" if free_from > self._now_ms else ""
         if self.node.lease.last_holder.is_down:

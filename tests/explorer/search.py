@@ -65,7 +65,7 @@ class Bounds(NamedTuple):
     change: Change = Change.GRACE
     """How the new job differs."""
     node_restarts: int = 0
-    """How often a node that has heard of a failed stop may restart, without using up a fault.
+    """How often a node that has stored the result of a stop may restart, without using up a fault.
 
     A third node may then also pass a failure on.
     """
@@ -102,9 +102,9 @@ FAILED_STOP = DAEMON._replace(
     ticks=2,
     terms=3,
     node_restarts=1,
-    purpose=(Situation.REMEMBERED_FAILURE, Situation.RELAYED_FAILURE, Situation.END_OF_BLOCK),
+    purpose=(Situation.REMEMBERED_FAILURE, Situation.RELAYED_FAILURE, Situation.REMEMBERED_STOP),
 )
-"""A node restarts while the follower hook of the other has timed out, and then leads again."""
+"""A node restarts after the follower hook of the other has timed out or succeeded, and then leads again."""
 RELOAD = Bounds(Mode.SERVICE, ticks=0, faults=0, terms=2, reloads=1)
 """A service that gets a new job. The searches add ticks, faults and commands."""
 SHORT = (
@@ -138,6 +138,7 @@ SHORT = (
     Bounds(Mode.ANY, ticks=0, faults=1, terms=2, stops=1, blocks=True, purpose=(*_STOPS, Situation.BLOCK)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, terms=2, blocks=True, purpose=(*_FAULTS, *_CLEAN_STOPS, Situation.BLOCK)),
     FAILED_STOP,
+    Bounds(Mode.ONESHOT, ticks=6, faults=0, blocks=True, is_holder_lost=True, purpose=(Situation.SHORTER_WAIT,)),
     Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, finishes=0, purpose=(Situation.FINISH_AFTER_PAUSE,)),
     RELOAD._replace(ticks=3, purpose=(*_RELOADS, *_HANDOVERS)),
     RELOAD._replace(faults=1, purpose=(*_RELOADS, *_DISTURBED_RELOADS)),
@@ -166,8 +167,6 @@ LONG = (
     Bounds(Mode.ONESHOT, ticks=2, faults=1, terms=2, power_off="block", purpose=(*_CLEAN_STOPS, *_POWER_OFFS)),
     Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, power_off="wait", purpose=(*_POWER_OFFS, Situation.WAIT)),
     DAEMON._replace(ticks=5, purpose=(*_PARKED, *_BLOCKS, Situation.LONGER_WAIT)),
-    FAILED_STOP._replace(ticks=3, purpose=(Situation.REMEMBERED_STOP,)),
-    FAILED_STOP._replace(ticks=4, node_restarts=0, purpose=(Situation.SHORTER_WAIT,)),
     DAEMON._replace(faults=2, purpose=(*_FAULTS, Situation.PARKED_BY_CRASH, Situation.EXCUSE, Situation.END_OF_BLOCK)),
     DAEMON._replace(ticks=2, faults=1, purpose=(*_PARKED, *_BLOCKS, *_FAULTS, Situation.EXCUSE)),
     DAEMON._replace(ticks=2, terms=3, has_operator=True, purpose=(*_BLOCKS, Situation.WORD)),
@@ -316,7 +315,7 @@ class _Search:
         for wanted in ("wins term 1", "its lease is committed"):
             world = next(after for _, text, after in self._steps(world) if text == wanted)
         if self._bounds.is_holder_lost:
-            return self._at(world, 0, ("suspend",))
+            return self._at(world, 0, ("suspend" if bounds.power_off else "freeze",))
         return next(after for host, text, after in self._steps(world) if (host, text) == (1, "wins term 2"))
 
     def _trace(self, world: World, parents: dict[World, World | None]) -> list[str]:
@@ -409,7 +408,7 @@ class _Search:
         # Only the power-off hook also asks what a node has heard before and after its wait.
         if view.service.is_waiting or (self._bounds.power_off is not None and not view.is_holder):
             yield from self._messages(world, host, other)
-        if world.node_restarts and view.service.has_heard_failure:
+        if world.node_restarts and view.service.has_memory:
             spent = world._replace(node_restarts=world.node_restarts - 1)
             yield host, "the node restarts", self._at(spent, host, ("restart",))
         if self._bounds.has_operator:

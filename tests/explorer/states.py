@@ -53,7 +53,7 @@ class ServiceView(NamedTuple):
     has_failed_stop: bool = False
     has_waited_out: bool = False
     is_waiting: bool = False
-    has_heard_failure: bool = False
+    has_memory: bool = False
     heartbeats: frozenset[Heartbeat] = frozenset()
     """The heartbeats that the other host may receive now."""
     signs: frozenset[Notice] = frozenset()
@@ -198,7 +198,7 @@ def _service_view_of(host: Host) -> ServiceView:
         has_failed_stop=host.has_failed_stop,
         has_waited_out=host.has_waited_out,
         is_waiting=host.is_waiting,
-        has_heard_failure=host.has_heard_failure,
+        has_memory=host.has_memory,
         heartbeats=host.clean_heartbeats if heartbeat is None else host.clean_heartbeats | {heartbeat},
         signs=host.signs_of_life | host.failure_notices,
     )
