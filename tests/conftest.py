@@ -131,7 +131,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip a test that might outlast ``--finish-by``, before any of its fixtures starts."""
     node_logs.forget_deleted()
-    finish_by = item.config.option.finish_by
+    finish_by = item.config.getoption("finish_by", None)
     if finish_by is not None and time.time() + timeout_s_of(item) > finish_by:
         pytest.skip("NOT RUN: out of time")
 

@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 from unittest.mock import Mock
 
+import msgspec
 import pytest
 
 from tests.support.stopped_nodes import SESSION, VOTERS, StoppedNodes, log, started
@@ -15,8 +16,10 @@ from zraft.errors import ConfigError, InvalidRequest
 from zraft.keys import new_pair
 from zraft.machines import feature_level
 from zraft.machines.keys.commands import JOIN, MACHINE, Create, Key, encode
+from zraft.node.stop_file import NAME, StopFile
 from zraft.raft.types import Entry, EntryKind
 from zraft.storage import data_directory
+from zraft.wire.last_stop import LastStop
 from zraft.wire.requests import Batch
 
 CLUSTER = "0123456789abcdef"
@@ -144,3 +147,12 @@ def test_interrupted_recovery_cannot_keep_a_key_that_it_has_dropped(survivors, m
         recover(survivors, "app")
     recover(survivors, "web")
     assert keys_of(survivors) == ["web"]
+
+
+def test_survivor_still_knows_of_a_failed_stop(survivors):
+    failed = LastStop(1, b"hash", "exit code 1")
+    directories = [survivors.config.data_directory(each.id) for each in survivors.config.nodes]
+    for directory in filter(Path.exists, directories):
+        (directory / NAME).write_bytes(msgspec.json.encode(failed))
+    recover(survivors)
+    assert [StopFile(each).read(1) for each in directories if each.exists()] == [failed]

@@ -126,7 +126,7 @@ def test_commands_refuse_until_the_renamed_hook_is_back(cluster):
     assert WAY_OUT in said(cluster, *renamed, "--dry-run", code=0)
     assert cluster.file.read_text() == saved
     status = said(cluster, "status", code=None)
-    assert status.startswith("DEGRADED") and f"could not stop the job on {node}: there is no file {stop}" in status
+    assert status.startswith("DEGRADED") and f"would fail to stop the job on {node}: there is no file {stop}" in status
     cluster.file.write_text(saved.replace("/stop", "/bin/stop").replace("/start", "/bin/start"))
     assert WAY_OUT in said(cluster, "job", "reload", code=2)
     cluster.file.write_text(saved)
@@ -162,3 +162,18 @@ def test_change_that_repairs_nothing_in_the_old_release_is_refused(cluster):
     current.symlink_to(".")
     assert f"{cluster.place}/bin/stop" in said(cluster, "job", "set", "--grace", "3", code=2)
     assert job(cluster, "set", "--leader-check", "true")["stopped_on"] is None
+
+
+@pytest.mark.processes
+def test_restart_refuses_a_release_without_the_follower_hook(cluster):
+    for release, names in (("1", ("start", "stop")), ("2", ("start",))):
+        (cluster.place / release).mkdir()
+        for name in names:
+            write_script(cluster.place / release / name, f"echo {name} {release} >> {cluster.place}/starts")
+    (link := cluster.place / "current").symlink_to("1")
+    cluster.up("--wait", "--cwd", str(link), "--leader-script", "./start", "--follower-script", "./stop", nodes=1)
+    before = starts(cluster)
+    link.unlink()
+    link.symlink_to("2")
+    assert "could not stop the new run: there is no file" in said(cluster, "job", "restart", code=2)
+    assert starts(cluster) == before

@@ -166,6 +166,7 @@ def test_check_does_not_find_its_shell_and_is_refused_if_it_finds_a_start_in_the
     assert "--check: pgrep -f also finds" in clusters.run("cluster", "up", *start, code=2).stderr
     assert not (clusters.directory / "cluster.yaml").exists()
     clusters.up(*start)
+    assert "pgrep -f also finds" in clusters.run("job", "set", "--wait", "--check", f"{check} ", code=2).stderr
     codes = clusters.place / "codes"
     eventually("the check finds nothing", lambda: codes.exists() and codes.read_text().split()[-1:] == ["1"])
 

@@ -57,6 +57,7 @@ from zraft.machines.keys.commands import Key
 from zraft.machines.leap import leap_target, new_generation
 from zraft.machines.registry import mount
 from zraft.machines.state import Machines
+from zraft.node.stop_file import carry_over
 from zraft.raft.types import (
     Endpoints,
     Entry,
@@ -543,6 +544,7 @@ def recover(config: Config, plan: Plan, environment: dict[str, str], kept_keys: 
             segment_bytes=config.storage.segment_bytes,
             generation=new_mark.encode(),
         )
+        carry_over(chosen.directory, data_directory.unfinished_path(chosen.directory, RECOVERING), chosen.term)
         old_file = _remove_others(config, chosen.node, environment)
     aside = {other.node: str(data_directory.set_aside(other.directory)) for other in plan.others}
     aside[chosen.node] = str(data_directory.set_aside(chosen.directory))

@@ -15,6 +15,13 @@ CLOSE_S_MAX = 2.0
 """How long a node that stops waits for the last write."""
 
 
+def carry_over(old: Path, new: Path, term: Term) -> None:
+    """Give the directory of a recovered node what it had heard by `term`, so that a failed stop still blocks."""
+    file = StopFile(new)
+    file.store(StopFile(old).read(term))
+    file.close()
+
+
 class StopFile:
     """Writes in threads of its own, so that neither the event loop nor the log waits for it."""
 

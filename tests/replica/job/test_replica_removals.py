@@ -5,7 +5,7 @@ import pytest
 from tests.replica.virtual_power_off import LONG_MS, blocked, blocking_pair, drain
 from zraft.admin.job.removal import remaining_wait
 from zraft.raft.types import Endpoints
-from zraft.wire.requests import AssumeStopped, HooksPause, Joining, MembershipChange, Outcome
+from zraft.wire.requests import AssumeStopped, HooksPause, JobStopRequest, Joining, MembershipChange, Outcome
 
 REMOVE = MembershipChange(0, remove=("n1",))
 REPLACE = MembershipChange(0, add=(Joining("n4", Endpoints("ipc:///p", "ipc:///c", "ipc:///e"), "n1"),))
@@ -107,3 +107,10 @@ def test_removed_node_keeps_the_job_during_a_pause(hosts):
     assert not removals.is_leaving(hosts.now)
     hosts.call(hosts["n1"], HooksPause(0, False))
     assert removals.is_leaving(hosts.now)
+
+
+def test_refusal_says_if_its_way_out_ends_a_stop_of_the_job(hosts):
+    leader = blocked(hosts)
+    assert "also starts" not in hosts.call(leader, REMOVE).message
+    hosts.call(leader, JobStopRequest(0, True))
+    assert "which also starts the stopped job: zraft job start" in repeated(hosts, REMOVE).message

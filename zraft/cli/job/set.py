@@ -1,5 +1,6 @@
 """``zraft job set``: gives this host a job, or changes it. `editor` does the work."""
 
+import sys
 from typing import Annotated
 
 import typer
@@ -61,7 +62,8 @@ def set_job(
     if not (edit.flags or floating_ip):
         raise ConfigError("there is nothing to set; give a flag or a command, as in: zraft job set -- python3 job.py")
     editor = Editor(file, directory, dry_run=dry_run, as_json=as_json, force=force)
-    outcome = editor.change(edit, floating_ip or ())
+    own_line = sys.orig_argv if wait else ()  # noqa: TID251 - as ps shows it; it is not parsed
+    outcome = editor.change(edit, floating_ip or (), own_line)
     editor.finish(outcome)
     if wait and not dry_run:
         editor.await_job(outcome, timeout, watch)

@@ -30,7 +30,7 @@ _SEARCHED_BYTES = 1 << 14
 def search_warnings(config: Config, own_line: Sequence[str] = (), flag: str = "") -> list[str]:
     """Return a warning if the check would find a process of zraft.
 
-    `own_line` is the command line of this process if it keeps running. If it does so for good, `flag` is the flag that
+    `own_line` is the command line of this process if it keeps running, or waits for the job. `flag` is the flag that
     gives the check, if any.
 
     Raises

@@ -16,7 +16,7 @@ from zraft.raft.policy import Rank, can_replace
 from zraft.raft.types import NodeId, Term
 from zraft.replica.job.consensus import AppliedLog
 from zraft.replica.job.lease_holder import LeaseHolder
-from zraft.wire.fitness import condition_in
+from zraft.wire.fitness import condition_in, obstacle_refusal
 from zraft.wire.transfer_words import BY_COMMAND
 
 REPEATED_WITHIN_MS = 2_000
@@ -42,9 +42,10 @@ class Removals:
         """Raise `Refused` if the job waits for one of these members, because its stop has failed there."""
         holder = self._lease.last_holder
         if holder.failure and (lease := holder.doubted) is not None and lease.node in nodes:
+            also = ", which also starts the stopped job" if self._machines.lease_state.is_stopped else ""
             raise Refused(
-                f"the service may still run on {lease.node}, where its stop has failed ({holder.failure});"
-                f" repair that, or make sure that it is down, and run: zraft job start --assume-stopped {lease.node}"
+                f"the service may still run on {lease.node}, where its stop has failed ({holder.failure}); repair that,"
+                f" or make sure that it is down, and run this{also}: zraft job start --assume-stopped {lease.node}"
             )
 
     def check(self, nodes: Collection[NodeId], now: float) -> None:
@@ -66,7 +67,7 @@ class Removals:
         """Let this leader give the job up, and raise while it has it."""
         settings = self._scheduler.settings
         if obstacle := condition_in(self._raft.policy.report or {}).cleanup_obstacle:
-            raise Refused(f"the follower hook on {self._raft.id} could not stop the job: {obstacle}")
+            raise Refused(obstacle_refusal(self._raft.id, obstacle))
         self._leaving = nodes
         self.until = now + REPEATED_WITHIN_MS
         if settings.has_job and self._lease.has_claim:
