@@ -152,7 +152,7 @@ def _write_project(project: Path, port: str) -> None:
 
 
 def _welcome(_token: Token, names: tuple[str, ...], endpoints: Endpoints, _timeout_s: float) -> Welcome:
-    return Welcome(names[0], {names[0]: endpoints}, {}, (_KEY.secret,), has_job=True, floating_ips=())
+    return Welcome(names[0], {names[0]: endpoints}, {}, (_KEY.secret,), True, floating_ips=())
 
 
 def _members(*_: object) -> Members:

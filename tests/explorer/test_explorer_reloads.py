@@ -6,7 +6,6 @@ from tests.explorer.host import Situation
 from tests.explorer.reloads import Change
 from tests.explorer.search import DAEMON, RELOAD, explore
 from tests.planted import old_lease
-from zraft.hooks.deciding.retirement import Retirement
 
 
 @pytest.mark.parametrize("change", Change)
@@ -24,6 +23,6 @@ def test_planted_use_of_the_old_lease_gives_an_overlap(monkeypatch: pytest.Monke
 
 
 def test_planted_loss_of_a_failed_stop_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Retirement, "_passes_failure_on", True)
+    monkeypatch.setattr("zraft.hooks.deciding.retirement.passes_failure_on", lambda old, new: True)
     trace = explore(DAEMON._replace(faults=1, reloads=1)).trace
     assert trace[-1].endswith("but it changes its job while the old service is up")

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from tests.planted import old_lease
 from tests.support.measuring import size
-from zraft.hooks.deciding.retirement import Retirement
 from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.simulation.plan import draw
 from zraft.simulation.run import ReloadTrial, run
@@ -62,7 +61,7 @@ def test_planted_use_of_the_old_lease_is_found(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_planted_loss_of_a_failed_stop_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Retirement, "_passes_failure_on", True)
+    monkeypatch.setattr("zraft.hooks.deciding.retirement.passes_failure_on", lambda old, new: True)
     assert first_violation("role_script_fails") == "I38"
 
 

@@ -251,7 +251,7 @@ def test_accepting_forged_notices_is_a_violation(monkeypatch: Patch) -> None:
 
 def time_without_lease(seed: int, *, lose_notices: bool) -> float:
     """Kill the leader. Return the milliseconds of true time until the next leader script starts."""
-    simulation = Simulation(plan(seed, faults={}, leader_mode="any", yield_timeouts=3.0, follower_retries=True))
+    simulation = Simulation(plan(seed, faults={}, leader_mode="service", yield_timeouts=3.0, follower_retries=True))
     context = simulation.context
     tokens = context.checker.scripts.tokens
     for node in simulation.nodes.values():
