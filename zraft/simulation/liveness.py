@@ -362,7 +362,8 @@ class Liveness:
         context.checker.checked["L10"] += 1
         backoff_ms = retry_delay_ms(RETRY_DOUBLINGS_MAX + 1) / (1 - context.plan.clock_drift)
         within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms + self._stop_grace_ms
-        if self._can_prove_stop() and not self._simulation.run_until(context.stops.is_promised, within):
+        is_late = self._can_prove_stop() and not self._simulation.run_until(context.stops.is_promised, within)
+        if is_late and self._can_prove_stop():  # A removal of the holder may have waited for this stop.
             views = [each.replica.placement.stop_proof.view() for each in self._simulation.leaders()]
             raise Violation("L10", f"no proof after {within:.0f} ms: {views}")
         for _ in range(SETTLE_TIMEOUTS):
