@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from tests.job.job_trials import job
-from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import eventually
 from tests.support.cluster_rig import temporary_cluster
 from tests.support.executables import write_script
 from zraft.config.edit import with_value
@@ -65,13 +65,6 @@ def test_stop_finishes_all_nodes_and_names_only_the_one_with_the_service(cluster
     assert holder not in copies(cluster)
 
 
-def test_removal_fails_after_it_has_removed_the_node(cluster):
-    cluster.up("--wait", *PAIR, nodes=3)
-    holder = break_holder(cluster)
-    assert named(cluster.run("cluster", "remove", "leader", "--yes", code=1).stderr) == [holder]
-    assert holder not in cluster.status()
-
-
 def test_restart_fails_unless_the_retry_at_startup_succeeds(cluster):
     only_at_shutdown = "test $ZRAFT_REASON = recovery -o $ZRAFT_REASON = startup && sleep 0.5"
     cluster.up("--wait", *START, "--follower-script", f"{only_at_shutdown} && {STOP}", nodes=1)
@@ -118,29 +111,17 @@ def test_foreground_cluster_keeps_its_exit_code(cluster):
     assert copies(cluster) == ["n1"]
 
 
-def test_member_removal_asks_on_a_terminal_and_warns_otherwise(cluster):
+def test_yes_does_not_remove_a_node_whose_stop_has_failed(cluster):
     cluster.up("--wait", *PAIR, nodes=3)
     first = break_holder(cluster)
-    assert f"--assume-stopped {first}" in cluster.run("member", "drain", first, code=1).stderr
-    ours, theirs = os.openpty()
-    with open(ours, "wb", 0) as keyboard, open(theirs) as terminal:
-        keyboard.write(b"n\n")
-        asked = subprocess.run(
-            [*cluster.command, "member", "remove", first],
-            cwd=cluster.place,
-            env=cluster.environment,
-            stdin=terminal,
-            capture_output=True,
-            text=True,
-            timeout=PATIENCE_S,
-            check=False,
-        )
-    assert (asked.returncode, named(asked.stderr)) == (2, [first])
-    assert "no longer reports that service" in asked.stderr
-    assert named(cluster.run("member", "remove", first, "--yes", "--json").stderr) == [first]
-    (second,) = eventually("the lease has expired", lambda: {*copies(cluster)} - {first}, 60)
-    (cluster.place / f"busy-{second}").touch()
-    assert "nothing was removed" in cluster.run("member", "remove", second, code=2).stderr
+    for command in ("cluster", "member"):
+        refusal = cluster.run(command, "remove", first, "--yes", code=2).stderr
+        assert refusal.endswith(f"zraft job start --assume-stopped {first}\n")
+    assert first in cluster.status() and copies(cluster) == [first]
+    (cluster.place / "up" / first).unlink()
+    job(cluster, "start", "--assume-stopped", first)
+    cluster.run("member", "remove", first)
+    assert len({*copies(cluster)} - {first}) == 1
 
 
 def test_removal_of_the_leader_goes_on_only_once_its_follower_hook_has_succeeded(cluster):
