@@ -257,7 +257,7 @@ def test_setting_gets_a_line_only_if_its_hook_stays(old, new, line):
 @pytest.mark.parametrize("as_json", [False, True])
 def test_change_is_described_only_without_json(as_json):
     speaker = MagicMock(_as_json=as_json)
-    editor.Editor._say_change(speaker, MagicMock(is_changed=False, answers={}))
+    editor.Editor._say_change(speaker, MagicMock(is_changed=False, answers={}, change=MagicMock(differences=())))
     assert speaker.say.called != as_json
 
 

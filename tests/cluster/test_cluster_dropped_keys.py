@@ -16,9 +16,9 @@ from zraft.errors import ConfigError, InvalidRequest
 from zraft.keys import new_pair
 from zraft.machines import feature_level
 from zraft.machines.keys.commands import JOIN, MACHINE, Create, Key, encode
-from zraft.node.stop_file import NAME, StopFile
 from zraft.raft.types import Entry, EntryKind
 from zraft.storage import data_directory
+from zraft.storage.stop_file import NAME, StopFile
 from zraft.wire.last_stop import LastStop
 from zraft.wire.requests import Batch
 

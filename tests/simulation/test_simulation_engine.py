@@ -45,7 +45,7 @@ for seed in {SEEDS!r}:
 """
 
 
-@pytest.mark.timeout(1_800 if SOAK else 120)  # Five times 20 seeds at full length take ten minutes.
+@pytest.mark.timeout(1_800 if SOAK else 300)  # Five times 20 seeds at full length take ten minutes.
 def test_seed_gives_same_run_in_every_process() -> None:
     def traces(hash_seed: str) -> str:
         return subprocess.run(

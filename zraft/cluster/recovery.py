@@ -57,7 +57,6 @@ from zraft.machines.keys.commands import Key
 from zraft.machines.leap import leap_target, new_generation
 from zraft.machines.registry import mount
 from zraft.machines.state import Machines
-from zraft.node.stop_file import carry_over
 from zraft.raft.types import (
     Endpoints,
     Entry,
@@ -76,6 +75,7 @@ from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.recovery import Recovery
 from zraft.storage.segments import LOCK_NAME, serial_of
 from zraft.storage.snapshots import DIRECTORY, SavedFile, file_name
+from zraft.storage.stop_file import carry_over
 from zraft.storage.verify import verify
 from zraft.storage.write_queue import Draft
 from zraft.wire.generations import UNMARKED, Mark, MemberHost

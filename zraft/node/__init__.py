@@ -9,7 +9,6 @@
 * `health`: the process's part of the status. `housekeeping` does the periodic work, and `clean_stop` ends the loop.
 * `assembly`: builds all these, with parts from `bootstrap`. `server` runs the process.
 * `first_start`: refuses to start beside members whose release is too old. `boot_record` notices a reboot.
-  `stop_file` keeps what the node has heard about the job's last stop.
 * `network`, `disk` and `reporting`: the packages for sockets, for blocking writes, and for logs and metrics.
 * `identical`: starts one of several identical replicas, as in containers. It takes a directory of the `volume`, and
   waits in the `lobby` for a cluster.

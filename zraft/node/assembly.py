@@ -37,13 +37,13 @@ from zraft.node.reporting.slow_calls import SlowCalls
 from zraft.node.reporting.slow_host import SlowHost
 from zraft.node.reporting.turn_times import TurnTimes
 from zraft.node.requests import ClientRequests
-from zraft.node.stop_file import StopFile
 from zraft.raft.state import Settings
 from zraft.raft.types import Membership
 from zraft.replica.environment import Clock, Environment
 from zraft.replica.inputs import Options, Stored
 from zraft.replica.log_text import Describer
 from zraft.replica.replica import Replica
+from zraft.storage.stop_file import StopFile
 from zraft.storage.wal import Storage
 from zraft.system import call_record
 from zraft.system.clock import CLOCK
