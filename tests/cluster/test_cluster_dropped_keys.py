@@ -13,12 +13,12 @@ from zraft.admin.key_file import renewal_command
 from zraft.cli import recover as recovery
 from zraft.cli.snapshot import restore
 from zraft.errors import ConfigError, InvalidRequest
+from zraft.hooks.stop_file import NAME, StopFile
 from zraft.keys import new_pair
 from zraft.machines import feature_level
 from zraft.machines.keys.commands import JOIN, MACHINE, Create, Key, encode
 from zraft.raft.types import Entry, EntryKind
 from zraft.storage import data_directory
-from zraft.storage.stop_file import NAME, StopFile
 from zraft.wire.last_stop import LastStop
 from zraft.wire.requests import Batch
 

@@ -53,6 +53,7 @@ from zraft.config import Config, node_list
 from zraft.config.edit import keep_copy
 from zraft.config.members import with_members
 from zraft.errors import ConfigError, InvalidRequest, NotFound, StorageError
+from zraft.hooks.stop_file import carry_over
 from zraft.machines.keys.commands import Key
 from zraft.machines.leap import leap_target, new_generation
 from zraft.machines.registry import mount
@@ -75,7 +76,6 @@ from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.recovery import Recovery
 from zraft.storage.segments import LOCK_NAME, serial_of
 from zraft.storage.snapshots import DIRECTORY, SavedFile, file_name
-from zraft.storage.stop_file import carry_over
 from zraft.storage.verify import verify
 from zraft.storage.write_queue import Draft
 from zraft.wire.generations import UNMARKED, Mark, MemberHost

@@ -16,6 +16,7 @@ from zraft.hooks.checking.host_loss import host_loss
 from zraft.hooks.deciding.previous_runs import LOCK
 from zraft.hooks.running.foreign_processes import ForeignProcessWatch
 from zraft.hooks.running.guard_process import GuardProcess
+from zraft.hooks.stop_file import StopFile
 from zraft.job.checking.start_check import with_bundled
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import mount, size_describers
@@ -43,7 +44,6 @@ from zraft.replica.environment import Clock, Environment
 from zraft.replica.inputs import Options, Stored
 from zraft.replica.log_text import Describer
 from zraft.replica.replica import Replica
-from zraft.storage.stop_file import StopFile
 from zraft.storage.wal import Storage
 from zraft.system import call_record
 from zraft.system.clock import CLOCK

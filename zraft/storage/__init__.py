@@ -16,7 +16,6 @@ The modules, in reading order:
 * `write_queue` is the interface of the disk thread, and `filesystem` that of the disk.
 * `backup_file` opens a user's backup, and `generation_file` stores the generation after a disaster recovery.
 * `version_file` notes which version has last used a directory, and `failures` has the error messages.
-* `stop_file` keeps what the node has heard about the last stop of the job.
 
 The design rests on three rules:
 
@@ -44,7 +43,6 @@ The data directory (mode 0700) holds the log and, beside it, the node's event fi
     events/                 the event file: see `zraft.node.reporting.event_file`; the log neither reads nor needs it
     digests.json            of users' machines at the last clean stop: see `node.disk.digest_file`; not needed either
     version                 the version of zraft that has last used it: see `version_file`; not needed either
-    hooks.heard             the result of the job's last stop: see `stop_file`; not needed either
     generation.json         only after a recovery or a second founding: see `zraft.wire.generations`
     identity.json           only of identical replicas, with ``replica.lock`` and ``voted``: see `zraft.node.volume`
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zraft.storage.stop_file import NAME, StopFile
+from zraft.hooks.stop_file import NAME, StopFile
 from zraft.wire.last_stop import LastStop
 
 FAILED = LastStop(3, b"a" * 32, "exit code 1")
