@@ -12,7 +12,7 @@ import json
 import random
 import sys
 import time
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
 from tests.support.awaiting import eventually
@@ -75,7 +75,8 @@ def check(asked: list[Asked], leaders: list[dict[str, Any]]) -> tuple[int, list[
     wrong, count = [], 0
     for each in asked:
         answer = answers.get(each.term, {})
-        if answer.get("to") and datetime.fromisoformat(answer["to"]) < each.began:
+        # An isolated leader ends with its last heartbeat, which is shortly before the drill.
+        if answer.get("to") and datetime.fromisoformat(answer["to"]) < each.began - timedelta(seconds=0.3):
             continue
         count += 1
         if answer.get("node") != each.node or not str(answer.get("why")).startswith(DRILLS[each.drill]):

@@ -13,7 +13,7 @@ from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line, duration
 from zraft.cli.common.terms import Last, OneTerm, Since, newest, print_terms
 from zraft.client.client import Client
-from zraft.client.observe.leader_periods import LeaderPeriod
+from zraft.client.observe.leader_periods import TIME_UNKNOWN, LeaderPeriod
 from zraft.client.transport.status import ask_all
 from zraft.cluster.local_records import LocalRecords
 from zraft.raft.types import Cause
@@ -54,8 +54,8 @@ def leaders(
         client.history.records = LocalRecords(config)
         periods = client.history.leader_periods(note=print_note)
     rows = [_Row(one, after) for one, after in zip_longest(periods, periods[1:])]
-    # A leadership without an end still lasts, so it is recent enough for any --since.
-    recent = [row for row in rows if term in (None, row.period.term) and (row.to_ms or begin_ms) >= begin_ms]
+    # A row lasts until the next election, because it includes the time without a leader.
+    recent = [row for row in rows if term in (None, row.period.term) and (row.next_ms or begin_ms) >= begin_ms]
     print_terms(newest(recent, last), term, _as_keys if as_json else None, _COLUMNS, _lines)
     if client.history.silence is not None:  # No node has answered, so the list came from those files alone.
         raise client.history.silence
@@ -111,9 +111,9 @@ def _lines(row: _Row) -> list[Line]:
     if row.next_ms != to_ms:
         lasted_ms = (row.next_ms or time.time_ns() // 1_000_000) - to_ms
         until = "-" if row.next_ms is None else iso(row.next_ms)
-        lines.append(
-            Line(("-", "- none -", iso(to_ms), until, f"no leader for {duration(lasted_ms / 1_000)}", "-"), "down")
-        )
+        bound = "at most " if period.why.endswith(TIME_UNKNOWN) else ""
+        lasted = f"no leader for {bound}{duration(lasted_ms / 1_000)}"
+        lines.append(Line(("-", "- none -", iso(to_ms), until, lasted, "-"), "down"))
     return lines
 
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from zraft.admin.job.power_offs import PowerOff, PowerOffResult
 from zraft.admin.observe.verdict import brief
-from zraft.client.observe.leader_periods import JudgedPeriod, LeaderPeriod, judged_periods
+from zraft.client.observe.leader_periods import TIME_UNKNOWN, JudgedPeriod, LeaderPeriod, judged_periods
 from zraft.config.job.definition import SHELL
 from zraft.job.state.finishing import cause_text, end_remark
 from zraft.monitor.election_words import leader_fate, vote_count
@@ -163,7 +163,8 @@ def _as_remark(clause: str) -> str:
 
 def _no_leader(after: LeaderPeriod) -> Happening:
     assert after.to_ms is not None, "it still leads"
-    return Happening(after.to_ms, CLUSTER, "no leader", "leaderless", True, after.term)
+    remark = TIME_UNKNOWN if after.why.endswith(TIME_UNKNOWN) else ""
+    return Happening(after.to_ms, CLUSTER, f"no leader{remark}", "leaderless", True, after.term)
 
 
 # -- the job and the hooks ---------------------------------------------------------------------------------------------

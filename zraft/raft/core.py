@@ -163,6 +163,8 @@ class Raft(Voter):
         self._reported_role: tuple[Role, Term, NodeId | None] | None = None
         """Role, term and leader as of the last `Ready`."""
         self.role = Follower(self, None)
+        self.last_contact_at = now
+        """When it last heard the leader that it knew before, or as that leader a quorum. Only for the history."""
 
     def _begin_from(self, snapshot: Snapshot) -> None:
         """Continue after `snapshot`, from which the state machines have been restored."""
@@ -537,6 +539,7 @@ class Raft(Voter):
         """Follow `leader`, or wait for a leader, in `term`."""
         assert term >= self.term, f"term went back: {self.term} -> {term}"
         assert leader != self.id, "a node cannot follow itself"
+        self._keep_last_contact()
         self._forget_reads()
         if term > self.term:
             outcome = "higher_term"
@@ -552,6 +555,7 @@ class Raft(Voter):
 
     def become_pre_candidate(self, cause: Cause) -> None:
         """Ask whether this node would win an election (thesis §9.6)."""
+        self._keep_last_contact()
         self._forget_reads()
         self._end_candidacy("timeout")  # A split vote (paper §5.2).
         self._reason = "election"
@@ -561,6 +565,7 @@ class Raft(Voter):
 
     def become_candidate(self, cause: Cause, began: float) -> None:
         """Stand for election in the next term (paper §5.2): take it, vote for this node, and ask the others."""
+        self._keep_last_contact()
         self._forget_reads()
         self._raise_term(self.term + 1)
         self.voted_for = self.id
@@ -575,6 +580,12 @@ class Raft(Voter):
         assert self.durable.term == self.term, "elected in a term that is not durable"
         self.found_leader(self.id)
         self.role = Leader(self, ballot, disk_ids)
+
+    def _keep_last_contact(self) -> None:
+        if isinstance(self.role, Leader):
+            self.last_contact_at = self.confirmed_at
+        elif isinstance(self.role, Follower) and self.role.leader is not None:
+            self.last_contact_at = self.role.heard_at
 
     def _forget_reads(self) -> None:
         if isinstance(self.role, Follower):

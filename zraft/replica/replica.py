@@ -104,6 +104,8 @@ class Replica:
     """How many lost heartbeat rounds were not logged since the last line about one."""
     _lost_round_logged_at = -ROUNDS_LOST_EVERY_MS
     """When that line was written."""
+    _knew_leader = False
+    """Whether this node knew a leader at the last role change."""
     _led = False
     """Whether this node was leader at the last role change."""
     _parts_deadline = -inf
@@ -562,6 +564,8 @@ class Replica:
             self._parts.query_watches.refuse_all("leadership moved")
             self._parts.migrations.close()
         before = self._publisher.role
+        has_lost_leader = self._knew_leader and (change.leader is None or change.term != self._publisher.term)
+        self._knew_leader = change.leader is not None
         self._led = leads
         self._quiet.need_parts()
         self._publisher.term = change.term
@@ -573,6 +577,7 @@ class Replica:
             reason=change.reason,
             slow=self._host.why_slow(),
             prev_role=before,
+            unheard_ms=round(self.raft.now - self.raft.last_contact_at) if has_lost_leader else None,
         )
         self._publisher.publish(event)
         if before != change.role:

@@ -34,6 +34,8 @@ class RoleEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What slows the node at this moment, in words that follow its name."""
     prev_role: str | None
     """The role before; None at the node's start."""
+    unheard_ms: int | None = None
+    """If the node knew a leader until now: how long ago it last heard that leader, or as the leader a quorum."""
 
 
 class EntryEvent(msgspec.Struct, frozen=True, kw_only=True):

@@ -3,19 +3,21 @@
 The log has every leader, and when the next one was elected. Between the two there may have been no leader for a long
 time. The events tell more: those of the leader, of its successor, and of the supervisor about the leader's process.
 
-`judged_periods` works in three steps. `_winners` finds who has won each term. `_clues` turns events into *clues* about
-the end of each term's leadership. `_end` then picks the clue that explains the end best. A `Decoded` is a pair of an
-event and its decoded *body*.
+`judged_periods` works in four steps. `_winners` finds who has won each term. `_clues` turns events into *clues* about
+the end of each term's leadership. `_end` then picks the clue that explains the end best. Such a clue can be much later
+than the end, so `_dated` moves it back to the last contact between the leader and its followers. A `Decoded` is a pair
+of an event and its decoded *body*.
 """
 
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import zip_longest
 from math import inf
 from typing import NamedTuple
 
 from zraft.client.observe.endings import Ending, ending_of_transfer
+from zraft.client.observe.last_contact import Contacts, Link, contacts
 from zraft.machines.history.commands import Leadership
 from zraft.raft.transfer_reason import UNSTATED, TransferReason, Why
 from zraft.raft.types import Cause, NodeId, Role, Term
@@ -40,6 +42,8 @@ from zraft.wire.transfer_words import job_failed
 
 PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process", "job"]
 """The kinds of events from which `leader_periods` learns."""
+TIME_UNKNOWN = " (time unknown)"
+"""Ends the `why` of a leadership whose end no node has recorded. Its `to_ms` is the earliest possible end."""
 SLACK_MS = 1_000
 """The assumed maximum clock skew between hosts."""
 AT_ONCE_MS = 2_000
@@ -79,7 +83,7 @@ class LeaderPeriod(NamedTuple):
     from_ms: int
     """When the node was elected, in milliseconds since 1970."""
     to_ms: int | None
-    """When the node ceased to lead; None while it leads."""
+    """When the node ceased to lead, or was last known to lead; None while it leads."""
     why: str
     """Why the leadership ended, as text; empty while the node leads."""
     confirmed: Leadership | None = None
@@ -115,7 +119,7 @@ class _Clue(NamedTuple):
     * ``script``: its leader hook has ended. `why` says how it has failed, if it has.
     * ``stops``, ``ended``, ``started``, ``paused``, ``resumed``: what has happened to its process.
     * ``cut``: fault injection has partitioned it from the nodes in `text`, or has healed that if `text` is empty.
-    * ``followed``, ``unheard``: the node in `text` follows it, or has stopped receiving its heartbeats.
+    * ``unheard``: its followers have stopped receiving its heartbeats, and there is no successor yet.
     * ``replaced``: nothing is known but the next election.
     """
     at_ms: int
@@ -125,23 +129,30 @@ class _Clue(NamedTuple):
     """The reason for a transfer."""
 
 
-def leader_periods(leaders: Sequence[Leadership], events: Iterable[Event]) -> list[LeaderPeriod]:
+def leader_periods(
+    leaders: Sequence[Leadership], events: Iterable[Event], silent: Collection[NodeId] = ()
+) -> list[LeaderPeriod]:
     """Return when each leader led, oldest first.
 
     `leaders` come from the log, oldest first, and are empty if it cannot be read. `events` are those of nodes and
-    supervisor, in any order.
+    supervisor, in any order. The `silent` nodes do not answer, so they follow no leader now.
     """
-    return [each.period for each in judged_periods(leaders, decoded(events))]
+    return [each.period for each in judged_periods(leaders, decoded(events), silent)]
 
 
-def judged_periods(leaders: Sequence[Leadership], events: Iterable[Decoded]) -> list[JudgedPeriod]:
+def judged_periods(
+    leaders: Sequence[Leadership], events: Iterable[Decoded], silent: Collection[NodeId] = ()
+) -> list[JudgedPeriod]:
     """Return the `leader_periods`, each with the kind of its end."""
     ordered = sorted(events, key=lambda each: each.event.wall_ms)
     won = _winners(leaders, ordered)
     clues = _clues(won, ordered)
     # The changes of role at which a node has recorded that its host was slow.
     slow = [(event, body) for event, body in ordered if isinstance(body, RoleEvent) and body.slow]
-    return [_period(one, following, clues[one.term], slow) for one, following in zip_longest(won, won[1:])]
+    seen = contacts(ordered, {one.term: one.node for one in won}, {one.term: one.at_ms for one in won}, silent)
+    return [
+        _period(one, following, clues[one.term], seen[one.term], slow) for one, following in zip_longest(won, won[1:])
+    ]
 
 
 def _winners(leaders: Sequence[Leadership], events: Iterable[Decoded]) -> list[_Won]:
@@ -169,14 +180,8 @@ def _clues(won: Sequence[_Won], events: Iterable[Decoded]) -> dict[Term, list[_C
     found: dict[Term, list[_Clue]] = defaultdict(list)
     for each in events:
         event, body = each
-        leader = leaders.get(event.term, "")
-        match body:
-            case TransferEvent() if body.leader == leader:
-                found[event.term].append(_transfer_clue(event, body))
-            case RoleEvent(role=Role.PRE_CANDIDATE) if event.node != leader:
-                found[event.term].append(_Clue("unheard", event.wall_ms, event.node))
-            case RoleEvent() if body.leader == leader and event.node != leader:
-                found[event.term].append(_Clue("followed", event.wall_ms, event.node))
+        if isinstance(body, TransferEvent) and body.leader == leaders.get(event.term, ""):
+            found[event.term].append(_transfer_clue(event, body))
         clue = _own_clue(each)
         # A node's own clue belongs to the last election that it had won by then. `won_before` counts those elections.
         terms = by_node.get(event.node)
@@ -239,18 +244,41 @@ def _failure(run: HookEvent) -> Why:
 
 
 def _period(
-    won: _Won, following: _Won | None, clues: Sequence[_Clue], slow: Iterable[tuple[Event, RoleEvent]]
+    won: _Won, following: _Won | None, clues: Sequence[_Clue], seen: Contacts, slow: Iterable[tuple[Event, RoleEvent]]
 ) -> JudgedPeriod:
     """Return the leadership that began with the election `won`, with the end that the clues show."""
     until = inf if following is None else following.at_ms
-    end = _end(clues, until, following)
+    end = _end(clues, until, following) or _unheard(seen)
     if end is None:
         return JudgedPeriod(LeaderPeriod(won.term, won.node, won.at_ms, None, "", won.log), None)
     to_ms = int(max(won.at_ms, min(end.at_ms, until)))
     period = LeaderPeriod(won.term, won.node, won.at_ms, to_ms, end.text, won.log)
     has_stopped = end.kind == "ended" and any(clue.kind == "stops" and clue.at_ms <= end.at_ms for clue in clues)
     ending = Ending.SHUTDOWN if has_stopped else end.ending
-    return JudgedPeriod(_with_slow_nodes(period, end, following, slow), ending, end.why)
+    period = _with_slow_nodes(period, end, following, slow)
+    has_handed_over = end.kind == "gave up" or (following is not None and following.cause == Cause.TRANSFER)
+    return JudgedPeriod(period if has_handed_over else _dated(period, end, following, seen), ending, end.why)
+
+
+def _dated(period: LeaderPeriod, end: _Clue, following: _Won | None, seen: Contacts) -> LeaderPeriod:
+    """Return a leadership that has ended, cut off after the last time at which a node has seen it."""
+    assert period.to_ms is not None, "it still leads"
+    is_timely = end.kind in ("ended", "stops", "paused")  # Unless the leader was frozen or partitioned before.
+    if (lost_ms := seen.lost_ms) is not None:
+        # A follower that has not noticed the end yet has heard the leader for longer than the others.
+        is_pending = is_timely and following is None and seen.has(Link.KEPT)
+        is_earlier = lost_ms < period.to_ms - (SLACK_MS if is_timely else 0)
+        return period._replace(to_ms=max(period.from_ms, lost_ms)) if is_earlier and not is_pending else period
+    were_followers_down = end.ending in (Ending.HOST_LOST, Ending.UNKNOWN) and seen.has(Link.INTERRUPTED, Link.MISSED)
+    if is_timely or seen.seen_ms is None or not (end.kind == "started" or were_followers_down):
+        return period
+    seen_ms = max(seen.seen_ms, period.from_ms + _confirmed_for_ms(period.confirmed))
+    return period._replace(to_ms=min(seen_ms, period.to_ms), why=period.why + TIME_UNKNOWN)
+
+
+def _confirmed_for_ms(logged: Leadership | None) -> int:
+    """Return how long a leader has had a quorum at least, because only then does cluster time advance."""
+    return 0 if logged is None or logged.to_time_ms is None else logged.to_time_ms - logged.from_time_ms
 
 
 def _with_slow_nodes(
@@ -297,7 +325,7 @@ def _end(clues: Sequence[_Clue], until: float, following: _Won | None) -> _Clue 
         cause = following.cause or ""
         why = _BY_CAUSE.get(cause, "cause unknown")
         return _Clue("replaced", following.at_ms, why, _ENDINGS.get(cause, Ending.UNKNOWN))
-    return found or _unheard(clues)
+    return found
 
 
 def _gave_up(clues: Iterable[_Clue], newest: Mapping[str, _Clue], following: _Won | None) -> _Clue | None:
@@ -340,9 +368,8 @@ def _cut_off(clues: Iterable[_Clue], first: Mapping[str, _Clue], until: float) -
     return _Clue("cut", int(end_ms), f"partitioned from {cuts[-1].text}", Ending.CUT_OFF)
 
 
-def _unheard(clues: Sequence[_Clue]) -> _Clue | None:
+def _unheard(seen: Contacts) -> _Clue | None:
     """Return since when no other node has heard the newest leader; None if one still does."""
-    last = {clue.text: clue for clue in clues if clue.kind in ("unheard", "followed")}
-    if not last or any(clue.kind == "followed" for clue in last.values()):
+    if seen.seen_ms is None or seen.has(Link.KEPT) or (seen.lost_ms is None and not seen.has(Link.MISSED)):
         return None
-    return _Clue("unheard", min(clue.at_ms for clue in last.values()), _BY_CAUSE[Cause.TIMEOUT], Ending.HOST_LOST)
+    return _Clue("unheard", seen.seen_ms, _BY_CAUSE[Cause.TIMEOUT], Ending.HOST_LOST)
