@@ -192,12 +192,9 @@ def test_controls_offer_to_write(monkeypatch):
     assert controls.Controls(None).line(SimpleNamespace(is_supervised=True), None).startswith(" W keep writing")
 
 
-def test_earlier_events_arrive_at_the_start_of_a_replay(settings, monkeypatch):
+def test_earlier_events_arrive_at_the_start_of_a_replay():
     events = [Event(1, "zraft", "n1", "b", number, number, 1, None, "gone", {}) for number in (1, 9)]
-    for name in ("read_past", "completed", "LocalRecords"):
-        monkeypatch.setattr(playback, name, MagicMock())
-    monkeypatch.setattr(playback, "merged", lambda _: events)
-    assert [each.wall_ms for each in playback.past_of(settings, 5)] == [5, 9]
+    assert [each.wall_ms for each in playback.past_arrivals(events, 5)] == [5, 9]
 
 
 def test_last_frame_of_a_replay_lacks_the_keys(capsys):

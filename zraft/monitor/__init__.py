@@ -7,6 +7,7 @@ A *feed* delivers events, and the model makes a *scene* of them: all that there 
   events that the monitor makes itself. `cluster_file` notices that the cluster has been replaced.
 * `model` makes the scenes. It uses `cluster_view` (which nodes are up, and which one leads), `node_row` (the row of one
   node), `timeline` (what happened), `logs` (the logs side by side) and `tails` (the newest lines of output).
+* `unrecorded` completes a replay in which the events of some nodes are missing.
 * `chronicle` turns the timeline into lines that are printed once. `election_words` describes elections.
 * `drill` has the fault injections that both views offer.
 """

@@ -23,6 +23,7 @@ from zraft.monitor.logs import LogGrid, LogTable
 from zraft.monitor.node_row import Cluster, NodeRow, Seen, node_row
 from zraft.monitor.tails import Lines, Tails
 from zraft.monitor.timeline import Happening, happenings, is_relevant
+from zraft.monitor.unrecorded import Unrecorded, blank_status
 from zraft.raft.types import NodeId, Role
 from zraft.supervisor.process_log import LOST
 from zraft.wire.event_reading import Decoded
@@ -50,6 +51,7 @@ CUTTING_MS = 1_000
 """How long it may take until all nodes have reported one change of their links."""
 NEWS_S = 60.0
 """For how long after an election the cluster's status names the previous leader."""
+_INFERRED = "its events of this time are missing"
 _PROCESS_STATES = {"started": "running", "resumed": "running", "ended": "backoff"}
 """The state of a process after each event of its supervisor. After other events, it has the event's name."""
 
@@ -129,6 +131,8 @@ class MonitorModel:
         """When each status arrived."""
         self._job_runs: dict[NodeId, tuple[float, ScriptRun]] = {}
         """For each node, when its job last changed, and the newest run. Only used for recorded events."""
+        self._unrecorded = Unrecorded()
+        """Only used for recorded events."""
         self._processes: dict[NodeId, ProcessState] = {}
         self._processes_at: dict[NodeId, int] = {}
         """When the supervisor recorded each of `_processes`, in milliseconds since 1970."""
@@ -222,8 +226,19 @@ class MonitorModel:
             self._processes.pop(event.node, None)  # It was started without the supervisor.
         self._view.update(event, body, now_ms)
         self._update_status(event.node, body, now_ms)
-        if not self._counts_silence and isinstance(body, HookEvent) and (run := _script_run(body)) is not None:
-            self._job_runs[event.node] = now_ms, run
+        if not self._counts_silence:
+            self._follow_recorded(event.node, body, now_ms)
+
+    def _follow_recorded(self, node: NodeId, body: FeedBody | None, now_ms: float) -> None:
+        """Derive from a recorded event what a live cluster tells in its statuses."""
+        match body:
+            case HookEvent() if (run := _script_run(body)) is not None:
+                self._job_runs[node] = now_ms, run
+            case RoleEvent():
+                self._unrecorded.add(node, body, now_ms)
+                if body.leader is not None:
+                    self.add_node(body.leader)  # It may have been removed since.
+                    self._gone.pop(body.leader, None)
 
     def _keep(self, each: Decoded, *, is_past: bool) -> None:
         """Keep an event for the lists that show it."""
@@ -246,6 +261,8 @@ class MonitorModel:
         """Return what to show at `now_ms`."""
         rows = {row.node: row for row in self._view.rows(now_ms)}
         statuses = self._present_statuses(now_ms)
+        inferred = {} if self._counts_silence else self._inferred_statuses(statuses, now_ms)
+        statuses |= inferred
         if self._is_cutting(statuses, now_ms):
             statuses = {
                 name: status and msgspec.structs.replace(status, cut_off_from=self._cuts_before.get(name, []))
@@ -267,6 +284,7 @@ class MonitorModel:
         # A former member has a row only while it answers.
         shown = [name for name in self._nodes if not members or name in members or statuses[name] is not None]
         nodes = [node_row(name, self._seen(name, rows[name]), cluster) for name in shown]
+        nodes = [row._replace(about=_INFERRED) if row.name in inferred else row for row in nodes]
         chosen = [row for row in nodes if not self._only or row.name in self._only]
         happened = self._happened
         if self._logs.happened:
@@ -333,7 +351,7 @@ class MonitorModel:
                 known = body
             case RoleEvent():
                 age_s = (now_ms - self._status_arrived_at.get(node, now_ms)) / 1_000
-                known = _with_role(known or _unknown(node), body, age_s)
+                known = _with_role(known or blank_status(node), body, age_s)
             case FaultEvent() if known is not None:
                 if not self._is_cutting(self._present_statuses(now_ms), now_ms):
                     self._cuts_before = {name: each.cut_off_from for name, each in self._statuses.items()}
@@ -354,6 +372,10 @@ class MonitorModel:
 
     def _present_statuses(self, now_ms: float) -> dict[NodeId, Status | None]:
         return {row.node: self._status(row.node, row, now_ms) for row in self._view.rows(now_ms)}
+
+    def _inferred_statuses(self, recorded: Mapping[NodeId, Status | None], now_ms: float) -> dict[NodeId, Status]:
+        ended = [name for name, process in self._processes.items() if process.state != "running"]
+        return self._unrecorded.statuses(recorded, now_ms, members=self._known_members, ended=ended, gone=self._gone)
 
     def _status(self, name: NodeId, row: Row, now_ms: float) -> Status | None:
         """Return the status of a node as of now; None if it is down."""
@@ -424,11 +446,6 @@ def _partition(nodes: frozenset[NodeId], statuses: Mapping[NodeId, Status | None
         return []
     groups = groups_of(cuts)
     return groups if len(groups) > 1 else []
-
-
-def _unknown(name: NodeId) -> Status:
-    """Return the status of a node that has told nothing but its role."""
-    return Status(name, "", None, 0, None, None, 1, 0, 0, 0, 0, True, 0.0, 0)
 
 
 def _with_role(status: Status, change: RoleEvent, age_s: float) -> Status:

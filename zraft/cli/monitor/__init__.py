@@ -24,7 +24,7 @@ from zraft.cli.common.screen import Screen
 from zraft.cli.common.status_text import table
 from zraft.cli.common.target import chosen, find_coming, find_config, places, unanswered
 from zraft.cli.monitor.controls import Controls
-from zraft.cli.monitor.playback import past_of, play, show
+from zraft.cli.monitor.playback import past_arrivals, play, print_past, print_past_briefly, recorded_events, show
 from zraft.cli.monitor.printer import ChroniclePrinter, EventPrinter, line_printer, watch
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
@@ -78,15 +78,17 @@ def monitor(
     ? to list all keys, and q to quit. You can start the monitor before the cluster, and it keeps running when the
     cluster restarts.
 
-    If the output is not a terminal, the events are printed as lines, with log lines and committed entries.
+    If the output is not a terminal, the events are printed as lines, with log lines and committed entries. With
+    --since, lines are printed at once, and then the command exits.
 
     With --once, exit code 3 means that no node is reachable.
     """
+    _check_source(since, replay, once=once)
     format_count = plain + once + json
     if format_count > 1:
         raise ConfigError("--plain, --once and --json exclude each other; for a table as JSON: zraft status --json")
-    if brief and (plain or once or json or since or record or replay):
-        raise ConfigError("--brief: follows a running cluster, and goes only with --node and --config")
+    if brief and (plain or once or json or record or replay):
+        raise ConfigError("--brief: goes only with --since, --node and --config")
     if record is not None and (replay is not None or since is not None or once):
         raise ConfigError(
             "--record: records a live cluster; --replay, --since and --once show what is recorded already"
@@ -108,11 +110,7 @@ def monitor(
     if once:
         print_once(config, only)
     elif since is not None:
-        arrivals = past_of(config, since_ms(since))
-        names = [each.id for each in config.nodes]
-        player = Player(arrivals, speed=speed, skips_pauses=True)
-        # Recorded events have no periodic statuses, so a node's silence says nothing about its health.
-        play(arrivals, names, player, make_printer, only=only, counts_silence=False)
+        _replay_past(config, since_ms(since), only, make_printer, speed, brief=brief)
     elif brief:
         _watch_lines(config_file, only, ChroniclePrinter, RECENT_MAX)
     elif make_printer is None:
@@ -124,6 +122,37 @@ def monitor(
     else:
         _advise_on_procfile(has_chosen_format=plain or json)
         _watch_lines(config_file, only, lambda _, names: make_printer(max(map(len, names))), tail)
+
+
+def _check_source(since: str | None, replay: Path | None, *, once: bool) -> None:
+    if since is not None and (once or replay is not None):
+        raise ConfigError("--since: replays the nodes' event files, and does not go with --once or --replay")
+
+
+def _replay_past(
+    config: Config,
+    begin_ms: int,
+    only: Sequence[NodeId],
+    make_printer: Callable[[int], EventPrinter] | None,
+    speed: float,
+    *,
+    brief: bool,
+) -> None:
+    """Show what the nodes have recorded since `begin_ms`: on the screen, or at once as lines."""
+    events = recorded_events(config, begin_ms)
+    names = [each.id for each in config.nodes]
+    known = {*names, *(event.node for event in events)}
+    chosen(config, [name for name in only if name not in known])  # Refuses them.
+    name_width = max(map(len, known))
+    if brief:
+        print_past_briefly(events, begin_ms, name_width, only)
+    elif make_printer is not None:
+        print_past(events, begin_ms, make_printer(name_width), only)
+    else:
+        player = Player(past_arrivals(events, begin_ms), speed=speed, skips_pauses=True)
+        with Screen() as screen:
+            # Recorded events have no periodic statuses, so a node's silence says nothing about its health.
+            show(player, screen, names, only=only, counts_silence=False)
 
 
 def _advise_on_procfile(*, has_chosen_format: bool) -> None:
