@@ -22,10 +22,9 @@ from zraft.admin.observe import drift
 from zraft.admin.observe.leader import Leader, find_leader
 from zraft.admin.observe.roles import resolve_role
 from zraft.cli.common.history_table import Columns, print_history
-from zraft.cli.common.hook_words import end_text, purpose_text, was_skipped
+from zraft.cli.common.hook_words import end_text, purpose_text, was_skipped, with_output
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
-from zraft.cli.common.run_words import with_output
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, config_to_check, find_config
 from zraft.cli.common.terminal import Line, text_or_dash

@@ -13,7 +13,7 @@ from typing import Any
 
 import zmq
 
-from zraft.admin.job.history import JobRun, read_job_runs
+from zraft.admin.job.history import JobRun, job_runs, read_job_events
 from zraft.admin.observe.findings import Level, Verdict
 from zraft.admin.observe.notice_words import Messages
 from zraft.admin.observe.notices import Notices, Sight, Stage, sight_of
@@ -23,10 +23,9 @@ from zraft.cli.survey import ask_patiently, processes_behind
 from zraft.client.transport.kept_channels import Kept
 from zraft.config import Config
 from zraft.errors import AccessDenied, ClusterReplaced, ConfigError, ZraftError
-from zraft.job.state.job_state import job_state
+from zraft.job.state.sentences import first_sentence
 from zraft.text import one_line
 from zraft.wire import split_brain
-from zraft.wire.job_stop import StopView
 
 LOOK_EVERY_MS = 500
 COMMAND_LIMIT_MS = 20_000
@@ -68,8 +67,6 @@ class WatchedCluster:
         """The same configuration, with the members that the nodes have reported since."""
         self._last: Sight | None = None
         """The result of the last poll. Its stage is ``GONE`` if no node has answered."""
-        self._stop: StopView | None = None
-        """The ``zraft job stop`` that was in force at the last poll, if any."""
 
     def look(self) -> Sight:
         """Poll the cluster once.
@@ -92,7 +89,7 @@ class WatchedCluster:
         """Return the runs of the job; none if they cannot be read, since the message matters more than its cause."""
         assert self._config is not None, "a node has answered"
         try:
-            return read_job_runs(self._config, timeout_s=self._timeout_s, has_job=True, stop=self._stop).runs
+            return job_runs(read_job_events(self._config, timeout_s=self._timeout_s).events)
         except ZraftError as error:
             _warn(f"cannot read why the job has moved: {error}")
             return []
@@ -107,14 +104,13 @@ class WatchedCluster:
         if self._config is None:
             return _out_of_reach(f"there is no {places(self._config_file)[0]} yet")
         self._config, answers = ask_patiently(self._config, 0, self._timeout_s)
-        self._stop = job_state(answers).stop
         split_brain.forget()  # The watch reports a split brain itself, so no warning follows at its end.
         return sight_of(answers, processes_behind(self._config, answers))
 
 
 def _out_of_reach(why: str) -> Sight:
     """Return the result of a poll that has reached no node."""
-    return Sight(Verdict(Level.NO_LEADER, "No node answers.", (why,)), Stage.GONE)
+    return Sight(Verdict(Level.NO_LEADER, "No node answers.", cause=first_sentence(why)), Stage.GONE)
 
 
 def _occasion(sight: Sight, message: str) -> Occasion:

@@ -15,7 +15,7 @@ from zraft.config.job.definition import Mode
 from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.hooks.pending_cleanups import PendingCleanup
 from zraft.hooks.programs import HookSettings
-from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, as_it_stood
+from zraft.system.links import NAME_RELEASE, SNAPSHOT, TAKE_SNAPSHOT, as_it_stood
 
 _CHECKSUMS = 1 << 20
 """The number of different checksums: enough to notice an edit, and too few to identify a password in the arguments."""
@@ -41,17 +41,22 @@ def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[
     """Return the variables that tell the keeper how to treat links for a run of `event`.
 
     A cleanup gets `owed_links`, the snapshot of the run that it undoes. The leader hook gets the directories of the
-    cleanup hooks, of whose links it must take a snapshot.
+    cleanup hooks, of whose links it must take a snapshot. The job also names its release.
     """
     if event in CLEANUP_EVENTS and owed_links:
         return {SNAPSHOT: owed_links}
-    cleanup_hooks = [settings.programs[each] for each in settings.cleanup.own]
-    if event != "leader" or not cleanup_hooks:
+    if event != "leader":
         return {}
+    release = (
+        {NAME_RELEASE: json.dumps([settings.config_path, *settings.leader.code_files])} if settings.has_job else {}
+    )
+    cleanup_hooks = [settings.programs[each] for each in settings.cleanup.own]
+    if not cleanup_hooks:
+        return release
     directories = [*settings.cleanup_directories]
     for each in cleanup_hooks:
         directories += [each.cwd or settings.cwd, *each.path_env.get("PATH", "").split(os.pathsep)]
-    return {TAKE_SNAPSHOT: json.dumps([*dict.fromkeys(directories)])}
+    return release | {TAKE_SNAPSHOT: json.dumps([*dict.fromkeys(directories)])}
 
 
 def place_to_repair(settings: HookSettings, links: str) -> str:

@@ -111,6 +111,8 @@ class Program(msgspec.Struct, frozen=True):
     restarts_on_success: bool = False
     file: str = ""
     """For a cleanup: the file with its code, as the command names it; empty if that names none."""
+    code_files: tuple[str, ...] = ()
+    """For the job: its program, and the file that this runs. A link on the way there may name its release."""
 
     @property
     def own_command(self) -> Command | None:
@@ -353,6 +355,8 @@ def _program(config: Config, event: str, found: Hook) -> Program:
     )
     if event in CLEANUP_EVENTS and program.own_command:
         return msgspec.structs.replace(program, file=_file_of(program.own_command))
+    if event == "leader" and program.own_command:
+        return msgspec.structs.replace(program, code_files=tuple(code_files(program.own_command)))
     return program
 
 

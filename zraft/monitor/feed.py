@@ -43,6 +43,7 @@ LIVE_KINDS = (
     "data_lost",
     "difference",
     "job",
+    "run",
     "fault",
     "started",
     "stopping",

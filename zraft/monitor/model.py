@@ -39,6 +39,7 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
+from zraft.wire.run_record import RunRecord
 from zraft.wire.script_exit import Result, ScriptExit
 from zraft.wire.script_lease import ScriptRun
 from zraft.wire.voter_count import groups_of, voter_count
@@ -234,6 +235,8 @@ class MonitorModel:
         match body:
             case HookEvent() if (run := _script_run(body)) is not None:
                 self._job_runs[node] = now_ms, run
+            case RunRecord():
+                self._unrecorded.heard(body, now_ms)
             case RoleEvent():
                 self._unrecorded.add(node, body, now_ms)
                 if body.leader is not None:

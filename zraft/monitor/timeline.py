@@ -12,7 +12,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
+from zraft.admin.job.history import job_runs
 from zraft.admin.job.power_offs import PowerOff, PowerOffResult
+from zraft.admin.job.run_words import cause, down_for
 from zraft.admin.observe.verdict import brief
 from zraft.client.observe.leader_periods import TIME_UNKNOWN, JudgedPeriod, LeaderPeriod, judged_periods
 from zraft.config.job.definition import SHELL
@@ -21,6 +23,7 @@ from zraft.monitor.election_words import leader_fate, vote_count
 from zraft.monitor.feed_events import OwnBody, feed_body
 from zraft.raft.types import NodeId, Role, Term
 from zraft.text import one_line, spoken
+from zraft.wire.endings import Ending
 from zraft.wire.event_reading import Decoded, is_output
 from zraft.wire.event_types import (
     CandidacyEvent,
@@ -39,7 +42,7 @@ from zraft.wire.event_types import (
     ViolationEvent,
 )
 from zraft.wire.events import Event
-from zraft.wire.script_exit import Result, ScriptExit, result_of
+from zraft.wire.script_exit import ExitReason, Result, ScriptExit, result_of
 from zraft.wire.voter_count import groups_of
 
 CLUSTER = "--"
@@ -59,6 +62,7 @@ KINDS = frozenset(
         "difference",
         "violation",
         "job",
+        "run",
     )
 )
 """The kinds of events from which `happenings` learns."""
@@ -109,7 +113,8 @@ def happenings(events: Iterable[Event | Decoded], *, folds: bool = True) -> list
         if isinstance(body, StartedEvent)
     ]
     periods = judged_periods([], ordered)
-    found = [*_of_leaders(periods, ordered), *_of_scripts(ordered), *_of_links(ordered), *_of_members(ordered)]
+    found = [*_of_leaders(periods, ordered), *_of_scripts(ordered), *_of_runs(ordered)]
+    found += [*_of_links(ordered), *_of_members(ordered)]
     if folds:
         found += [*_fold_restarts(restarts), *fold_starts(starts)]
     else:
@@ -170,35 +175,45 @@ def _no_leader(after: LeaderPeriod) -> Happening:
 # -- the job and the hooks ---------------------------------------------------------------------------------------------
 
 
+def _of_runs(events: Sequence[Decoded]) -> Iterator[Happening]:
+    """Yield the job's failures, and its starts unless it ends at once. A start says how long the job was down."""
+    programs = {
+        (event.node, body.term): f" ({body.hook})"
+        for event, body in events
+        if isinstance(body, HookEvent) and body.event == "leader" and body.hook not in ("", SHELL[0])
+    }
+    runs = job_runs(events)
+    served = 0  # The place of the last run that became ready.
+    for at, run in enumerate(runs):
+        if not run.is_over or run.duration_ms >= QUICK_MS:
+            outage = runs[served:at] if run.ready_ms is not None else []
+            is_notable = sum(each.down_ms or 0 for each in outage) >= QUICK_MS
+            down = f"; {down_for(outage)} ({cause(outage[0])})" if is_notable else ""
+            yield Happening(run.started_ms, run.node, f"job started{down}", "runs")
+        served = served if run.ready_ms is None else at
+        if run.ending in (Ending.CRASH, Ending.CANNOT_START):
+            program = programs.get((run.node, run.term), "")
+            is_unstarted = run.ending == Ending.CANNOT_START
+            text = f"cannot be run: {run.detail}".removesuffix(": ") if is_unstarted else run.detail + program
+            remark = f"; {end_remark(cut_short=True, grace_expired=False)}" if run.cut_short else ""
+            yield Happening(run.until_ms, run.node, f"job FAILED: {text}{remark}", "failed", True)
+
+
 def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
-    """Yield the job's ends, its starts unless it exits at once, the power-offs, and the failures of other hooks."""
-    running: dict[tuple[NodeId, str, int], Happening] = {}
+    """Yield the ends of the leader hook that are no crash, the power-offs, and the failures of other hooks."""
     for event, run in events:
         if not isinstance(run, HookEvent) or run.event not in ("leader", "follower", "stop", "power_off"):
             continue
         # The event can be later than what it reports, if a later process of the node publishes it.
         at_ms = event.wall_ms if run.at_ms is None else run.at_ms
         is_bad = result_of(run) is Result.FAILED
+        is_job = run.event == "leader" and not run.is_bundled
         if power_off := _power_off_text(run):
             yield Happening(at_ms, event.node, power_off, is_bad=is_bad or bool(run.not_powered_off))
-        if run.event == "power_off":
-            continue
-        if run.event != "leader" or run.is_bundled:
-            if is_bad and (text := _script_end(run)) is not None:
-                yield Happening(at_ms, event.node, text, is_bad=True)
-            continue
-        # A run is identified by its node, by the process that has ordered it, and by its number in that process.
-        key = event.node, run.life or event.boot_id, run.seq
-        if run.state == HookState.STARTED:
-            running[key] = Happening(at_ms, event.node, "job started", "runs")
-            continue
-        begun = running.pop(key, None)
-        if begun is not None and at_ms - begun.at_ms >= QUICK_MS:
-            yield begun
-        if (text := _script_end(run)) is not None:
-            kind = "failed" if is_bad else ""
-            yield Happening(at_ms, event.node, text, kind, is_bad)
-    yield from running.values()
+        is_lost = run.reason in (ExitReason.GUARD_DIED, ExitReason.KEEPER_DIED)  # No failure of the job itself.
+        has_line = (is_lost or not is_bad) if is_job else (is_bad and run.event != "power_off")
+        if has_line and (text := _script_end(run)) is not None:
+            yield Happening(at_ms, event.node, text, is_bad=is_bad)
 
 
 def _power_off_text(run: HookEvent) -> str:

@@ -11,14 +11,16 @@ from itertools import zip_longest
 
 import msgspec
 
-from zraft.client.observe.endings import Ending
 from zraft.client.observe.leader_periods import judged_periods
 from zraft.monitor.feed_events import OWN_KIND_OF, GoneEvent
 from zraft.raft.types import NodeId, Role, Term
+from zraft.wire.endings import Ending
 from zraft.wire.event_reading import decoded
 from zraft.wire.event_types import RoleEvent
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
+from zraft.wire.run_record import RunRecord
+from zraft.wire.script_lease import RunState, ScriptRun
 from zraft.wire.voters import voters_of
 
 _SILENT_ENDINGS = (Ending.HOST_LOST, Ending.NODE_DIED, Ending.UNKNOWN)
@@ -32,6 +34,18 @@ class Unrecorded:
         """The newest term that each node has recorded."""
         self._named_at: dict[Term, float] = {}
         """When a node first named the leader of each term."""
+        self._runs: dict[NodeId, tuple[float, ScriptRun]] = {}
+        """The last run of the job on each node as the others have heard of it, and when its state began."""
+
+    def heard(self, run: RunRecord, now_ms: float) -> None:
+        """Take in what any node has written of a run."""
+        if run.ending:
+            state = RunState.FAILED if run.ending in (Ending.CRASH, Ending.CANNOT_START) else RunState.ENDED
+        else:
+            state = RunState.DONE if run.has_succeeded else RunState.RUNS
+        script = ScriptRun(state, run.term, 0, run.detail, seq=run.seq)
+        if script != self._runs.get(run.node, (0, None))[1]:
+            self._runs[run.node] = now_ms, script
 
     def add(self, node: NodeId, change: RoleEvent, now_ms: float) -> None:
         """Take in a node's change of role."""
@@ -64,6 +78,10 @@ class Unrecorded:
         found = {}
         if self._terms.get(leader, 0) < newest.term:
             found[leader] = msgspec.structs.replace(follower, node=leader, role=Role.LEADER)
+            if leader in self._runs:
+                since_ms, script = self._runs[leader]
+                script = msgspec.structs.replace(script, ago_ms=int(now_ms - since_ms))
+                found[leader] = msgspec.structs.replace(found[leader], script=script)
         elif leader not in up:
             return {}
         voters = voters_of(recorded, members)

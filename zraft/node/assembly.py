@@ -174,6 +174,7 @@ def build(
         differences=event_file.differences,
         digests=digest_file.read(directory),
         runs=earlier_runs,
+        records=event_file.runs,
         last_stop=stop_file.read(recovered.hard_state.term),
     )
     replica = Replica(options, stored, _environment(clock, health, digester, replay_digester, stop_file), scheduler)

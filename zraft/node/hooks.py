@@ -298,6 +298,7 @@ class Scripts(msgspec.Struct):
         for event in self._running.values():
             end = replace(event, state=HookState.KILLED, reason=ExitReason.GUARD_DIED, at_ms=at_ms)
             self.publisher.publish(self.scheduler.stop_progress.with_cause(end))
+            self.replica.placement.recorder.observe(end)
 
     def _publish_late_reports(self, *, awaits_success: bool = False) -> None:
         """Publish what the previous guard did after this process had started, such as the end of a slow hook."""
@@ -312,6 +313,8 @@ class Scripts(msgspec.Struct):
         if len(readable) < len(reports):
             logger.warning("the history of hooks may lack runs: a report of the previous guard cannot be read")
         publish_late(readable, self.scheduler.settings, self.publisher)
+        self.replica.placement.recorder.observe_late((report.event for report in readable), self.job_life)
+        self.replica.placement.is_stale = True
         for report in readable:
             if report.is_clean_stop and report.event.life == self.job_life:
                 self.scheduler.cleaned_up_late(report.event.event)

@@ -7,10 +7,10 @@ a thread: the answer is never older than a deployment, and a slow file system do
 import os
 import threading
 from math import inf
-from pathlib import Path
 
 from zraft.config import Config
 from zraft.config.job.definition import Hook, Job
+from zraft.system import links
 from zraft.wire.requests import StatusRequest
 lazy from zraft.job.shell_words import code_files
 
@@ -21,21 +21,9 @@ _WAITING_MAX = 16
 
 
 def release_name(script: Hook, config_path: str) -> str | None:
-    """Return the name of the job's release; None if it has no such link. This may block.
-
-    That is the target of the innermost link in the path of the job's working directory, or else in the path of its
-    code. A link does not count if its target has the same name, as with ``/bin``, or if its target holds the
-    configuration.
-    """
-    config_file = Path(os.path.realpath(config_path))
-    cwd = Path(script.cwd or config_file.parent)
+    """Return the name of the job's release; None if it has no such link. This may block."""
     files = [] if script.command is None else code_files(script.command)
-    for directory in (cwd, *((cwd / file).parent for file in files)):
-        for link in filter(os.path.islink, (directory, *directory.parents)):
-            target = Path(os.path.realpath(link))
-            if target.name != link.name and not config_file.is_relative_to(target):
-                return target.name.encode(errors="backslashreplace").decode()
-    return None
+    return links.release_name(script.cwd or os.path.dirname(os.path.realpath(config_path)), config_path, *files) or None
 
 
 class ReleaseLink:

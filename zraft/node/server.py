@@ -196,6 +196,7 @@ def _close(node: Node) -> None:
     node.actor.guard.close(0, node.actor.scripts.reported)
     if node.actor.guard.died_ms is not None:
         node.actor.scripts.guard_died(node.actor.guard.died_ms)
+    node.actor.replica.placement.recorder.witness.write()
     node.actor.scripts.job.checks.close()
     with closing(node.storage), closing(node.actor.transport), closing(node.event_file):
         node.actor.disk.close()

@@ -176,8 +176,10 @@ def _job_parts(
         lease=lease,
         environment=environment,
         past=past,
+        records=stored.records,
         differs=differs,
     )
+    placement.recorder.observe_late(stored.runs.alone, stored.runs.life)
     return lease, placement
 
 

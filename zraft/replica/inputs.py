@@ -3,7 +3,7 @@
 A *describer* is a function that turns a command of one state machine into text, for ``zraft log show`` and for events.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -17,6 +17,7 @@ from zraft.replica.membership.autopilot import Discovery
 from zraft.wire.comparison import Difference, Digests
 from zraft.wire.generations import UNMARKED, Mark
 from zraft.wire.last_stop import LastStop
+from zraft.wire.run_record import RunRecord
 
 
 class Options(msgspec.Struct, frozen=True):
@@ -71,5 +72,7 @@ class Stored(msgspec.Struct, frozen=True):
     """The digests of the state at the last clean stop, with which the replayed state is compared; None if unknown."""
     runs: PreviousRuns = NO_RUNS
     """What earlier processes of this node have recorded about the runs of its job and its hooks."""
+    records: Sequence[RunRecord] = ()
+    """The newest runs of the job that they have written down, of any node, oldest first."""
     last_stop: LastStop | None = None
     """What they have heard about the last stop of the job, on any node."""

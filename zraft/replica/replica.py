@@ -190,6 +190,7 @@ class Replica:
                 self.placement.heard_guard(source, message)
             else:
                 self.lease_holder.notices.take(source, message)
+                self.placement.recorder.heard_notice(source, message)
         elif isinstance(message, Presence):
             self.generations.receive(source, message, self._turn.now)
             self._parts.foundings.heard(source, message, self._turn.now)
@@ -238,9 +239,9 @@ class Replica:
                 self.placement.is_stale = True
             if message.required:  # The enabled schemas of the user's machines, sent if this node lacks some.
                 self._machines.own.require(message.required)
-            self.placement.heard(message.report, message.term)
+            self.placement.heard(source, message.report)
         elif message.report:
-            self.placement.heard(message.report, message.term)
+            self.placement.heard(source, message.report)
         self._need_parts_if_stale()
         self.raft.step(source, message, self._turn.now)
 
@@ -358,6 +359,7 @@ class Replica:
         event = self.placement.reported(report)
         if event is not None:
             self._publisher.publish(event)
+            self.placement.recorder.observe(event)
             level, line = log_text.hook_line(event)
             if self._environment.log_at is not None and event.at_ms is not None:
                 self._environment.log_at(level, line, event.at_ms)

@@ -64,7 +64,7 @@ class StatusReporter(msgspec.Struct):
         """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one).
 
         Without values, its entries and warnings show no data of the machines. Without the private parts, the status
-        has no `Confidential` warning and no output of a hook.
+        has no `Confidential` warning, no output of a hook and no record of a run.
         """
         raft = self.raft
         role = self.raft.role
@@ -77,7 +77,9 @@ class StatusReporter(msgspec.Struct):
         warnings += self.scripts.warnings(clock.now_ms(), host.check_result().output) + host.warnings()
         script = scheduler.last_run(clock.now_ms())
         follower_output = scheduler.role_hooks.cleanup_output
+        condition = self.scripts.placement.condition
         if not with_private:
+            condition = msgspec.structs.replace(condition, own_runs=())
             warnings = [each for each in warnings if not isinstance(each, Confidential)]
             script = script and msgspec.structs.replace(script, output="")  # None stays None.
             follower_output = ""
@@ -118,7 +120,7 @@ class StatusReporter(msgspec.Struct):
             rivals=self.generations.rivals(),
             stays_out=self.generations.stays_out() or self.foundings.stays_out(now),
             other_founding=self.foundings.other_leader(now),
-            condition=self.scripts.placement.condition,
+            condition=condition,
             drained=raft.policy.excluded,
             is_cleaning=scheduler.runs.is_cleaning,
             outage=self.scripts.placement.outage(clock.now_ms()),

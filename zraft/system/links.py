@@ -22,6 +22,8 @@ SNAPSHOT = "_ZRAFT_LINKS"
 """The variable with the snapshot that a run follows."""
 TAKE_SNAPSHOT = "_ZRAFT_LINKS_OF"
 """The variable in which a node asks for a snapshot, of a JSON list of directories. The hook does not get it."""
+NAME_RELEASE = "_ZRAFT_RELEASE_OF"
+"""The variable in which a node asks for `release_name`, with a JSON list of its last arguments. No hook gets it."""
 _MERGED_INTO_USR = ("/bin", "/sbin")
 """Directories that many systems link into ``/usr``. No deployment switches them."""
 
@@ -61,6 +63,24 @@ def pinned(cwd: str, argv: Sequence[str], env: Mapping[str, str], snapshot: str 
     if is_below(directory, links_of_programs):
         start.argv[0] = os.path.join(links.resolve(directory), name)
     return start
+
+
+def release_name(cwd: str, config_path: str, *code_files: str) -> str:
+    """Return the name of a job's release, such as ``r2``; empty if it has no such link. This may block.
+
+    That is the target of the innermost link in the path of the job's working directory, or else in the path of its
+    code. A link does not count if its target has the same name, as with ``/bin``, or if its target holds the
+    configuration.
+    """
+    config_file = os.path.realpath(config_path)
+    for directory in (cwd, *(os.path.dirname(os.path.join(cwd, file)) for file in code_files)):
+        names = [name for name in directory.split("/") if name not in ("", ".")]
+        for depth in range(len(names), 0, -1):
+            link = "/".join(("", *names[:depth]))
+            target = os.path.realpath(link) if os.path.islink(link) else link
+            if os.path.basename(target) != names[depth - 1] and not is_below(config_file, [target]):
+                return os.path.basename(target).encode(errors="backslashreplace").decode()
+    return ""
 
 
 def cleanup_variables(directories: Sequence[str]) -> dict[str, str]:

@@ -28,7 +28,7 @@ The other modules hold rules or texts, and no messages of their own. They are he
 on them, and neither may import the other:
 
 * `fitness` decides which node may run the job, `readiness` when a run of it is ready, and `script_exit` whether a run
-  of a hook has failed.
+  of a hook has failed. `run_record` is what a node says of its runs of the job, and `endings` why a run has ended.
 * `split_brain`, `slowness` and `transfer_words` have texts that both show to the operator.
 * `sides`, `voters` and `voter_count` interpret the statuses of several nodes.
 

@@ -16,6 +16,7 @@ import msgspec
 from zraft.raft.transfer_reason import Why
 from zraft.raft.types import Index, NodeId, Term
 from zraft.wire.requests import Status
+from zraft.wire.run_record import RunRecord
 from zraft.wire.transfer_words import classified
 
 
@@ -149,10 +150,8 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """At the end of that hook: whether its target answered while it ran."""
     not_powered_off: str = ""
     """At the start of the leader hook: a former lease holder whose host the power-off hook has failed to turn off."""
-    paused_term: Term = 0
-    """At the start of the leader hook: the term of the lease before, if a pause let its job outlast that term."""
-    holder_answered: bool = False
-    """With `paused_term`: whether the node of that lease was heard after that term, and so was not lost in it."""
+    release: str = ""
+    """At the start of the job, or if that has failed: the target of the link behind which its directory is."""
 
     @property
     def is_over(self) -> bool:
@@ -377,6 +376,7 @@ Body = (
     | LogEvent
     | HookEvent
     | JobEvent
+    | RunRecord
     | VoteEvent
     | CandidacyEvent
     | MembershipEvent
@@ -409,6 +409,7 @@ TYPES: Mapping[str, type[Body]] = {
     "process": ProcessEvent,
     "difference": DifferenceEvent,
     "job": JobEvent,
+    "run": RunRecord,
 }
 """The struct for each `Event.kind`. A tagged union would not do, since the data of ``entry`` has its own key kind."""
 KIND_OF: Mapping[type, str] = {struct: kind for kind, struct in TYPES.items()}

@@ -25,6 +25,7 @@ from zraft.wire.generations import Presence
 from zraft.wire.job_stop import StandingStop, Start, Stop, StopProved, StopView
 from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.power_off import PowerOffView
+from zraft.wire.run_record import RunRecord
 
 SECRET_BYTES = 32
 NO_SECRET = bytes(SECRET_BYTES)
@@ -77,6 +78,10 @@ class Notice(msgspec.Struct, frozen=True, array_like=True):
     """The nodes that should stand for election if the node has ended, in this order."""
     failure: Annotated[str, msgspec.Meta(max_length=200)] = ""
     """In a sign of life: why the job could not be stopped, if that has failed."""
+    runs: Annotated[tuple[RunRecord, ...], msgspec.Meta(max_length=2)] = ()
+    """From the node that has released the lease: its last runs of the job."""
+    wall_ms: int = 0
+    """With `runs`: the time by that node's clock."""
 
 
 PeerMessage = Message | Notice | Inquiry | Report | AddressClaim | AddressAnswer | Presence

@@ -10,5 +10,5 @@
 * `reread` has the nodes read the job's variables again.
 * `removal` says whether removing a member could let the job run twice.
 * `history` finds the past runs, `power_offs` how the power-off of a run's host has ended, and `output` what the runs
-  have printed.
+  have printed. `run_words` says why a run has ended, and how long the job was down.
 """

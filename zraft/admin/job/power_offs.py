@@ -3,11 +3,14 @@
 A new leader runs that hook to turn off the host on which the job ran last, before it starts the job itself.
 """
 
+from collections.abc import Iterator, Sequence
 from enum import StrEnum, auto
 from typing import NamedTuple
 
-from zraft.client.history import HookRun
-from zraft.raft.types import NodeId
+from zraft.client.history import HookRun, hook_runs
+from zraft.raft.types import NodeId, Term
+from zraft.wire.event_reading import Decoded
+from zraft.wire.event_types import HookEvent
 from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 
 
@@ -74,3 +77,19 @@ class PowerOff(NamedTuple):
         if self.failure and self.result is PowerOffResult.STARTED_WITHOUT:
             return f"{text}, since that hook failed ({self.failure})"
         return f"{text} ({self.failure})" if self.failure else text
+
+
+def power_offs(events: Sequence[Decoded]) -> Iterator[tuple[Term, PowerOff]]:
+    """Yield how each run of the power-off hook has ended, with its term, oldest first."""
+    reports = [(event, body) for event, body in events if isinstance(body, HookEvent)]
+    tries = hook_runs(event for event, body in reports if body.event == "power_off")
+    # The hosts, each with a term, for which the job started although they were not known to be off.
+    unconfirmed = {(body.not_powered_off, body.term) for _, body in reports if body.not_powered_off}
+    failures: dict[tuple[NodeId, Term], str] = {}
+    for each in sorted(tries, key=lambda each: (each.term, each.seq)):
+        power_off = PowerOff.of(each)
+        if (key := (each.target, each.term)) in unconfirmed:
+            # The leader kills a try that still runs when it goes on, so an earlier try may have the failure.
+            failures[key] = power_off.failure or failures.get(key, "")
+            power_off = PowerOff(each.target, PowerOffResult.STARTED_WITHOUT, failures[key])
+        yield each.term, power_off

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
-from zraft.job.state.sentences import LAST_OUTPUT, joined
+from zraft.job.state.sentences import LAST_OUTPUT, first_sentence, joined
 from zraft.wire import split_brain
 
 
@@ -43,6 +43,8 @@ class Verdict(NamedTuple):
     """Who leads, and how many nodes are up."""
     statements: tuple[str, ...] = ()
     """What to do, or what happens by itself; empty if there is nothing to say."""
+    cause: str = ""
+    """The worst problem in one sentence without its full stop, unless that is a fault of the job or of single nodes."""
 
     @property
     def advice(self) -> str:
@@ -148,6 +150,9 @@ PRECEDENCE = {
 }
 """The order of the findings in a verdict. Those on the job are always shown, so that none on the cluster hides them."""
 
+_OF_PARTS = (Kind.JOB_FAILS, Kind.JOB_FAULT, Kind.DOWN, Kind.UNFIT, Kind.UNRECORDED, Kind.UNSEEN_NODES)
+"""The findings that are about the job or single nodes, and so make no `Verdict.cause`."""
+
 
 class Finding(NamedTuple):
     """One result of a rule."""
@@ -180,4 +185,14 @@ def verdict_of(findings: Iterable[Finding]) -> Verdict:
         level = max(level, finding.level, key=list(Level).index)
     text = " ".join(finding.text for finding in ordered if finding.text)
     statements = tuple(each for finding in advised for each in finding.advice if each)
-    return Verdict(level, text, statements)
+    problems = [each for each in (*root_causes, *ordered) if each.level is not Level.OK and each.kind not in _OF_PARTS]
+    worst = max(problems, key=lambda finding: list(Level).index(finding.level), default=None)
+    return Verdict(level, text, statements, "" if worst is None else _clause(worst))
+
+
+def _clause(finding: Finding) -> str:
+    """Return the sentence of a finding that says what is wrong, without its full stop."""
+    if finding.kind is Kind.PAUSED:
+        return "Hooks are paused, so there is no failover"
+    text = finding.advice[0] if finding.kind is Kind.NETWORK_CUT or not finding.text else finding.text
+    return first_sentence(text)

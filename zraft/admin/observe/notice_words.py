@@ -1,20 +1,38 @@
 """Writes the messages of ``zraft status --watch``.
 
-A message has the health level, where the job is and why it has moved, and then the health summary. Its input is a
+A message has the health level and at most two sentences: one on the job, and one on what else is wrong. Its input is a
 `Sight`: the result of one poll of the cluster. `notices` decides which sights get a message.
 
 A sight's `stage` is WORKS if the job works, HANDOVER during a failover, and GONE if no node answers.
 """
 
+import re
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
 
-from zraft.admin.job.history import Ending, JobRun, why_ended
+from zraft.admin.job.history import JobRun, outage_before_last
+from zraft.admin.job.run_words import down_for, why_moved
 from zraft.admin.observe.findings import Level
 from zraft.admin.observe.notices import Sight, Stage
-from zraft.admin.observe.verdict import JOB_IS_UP
 from zraft.discovery.hostnames import with_hosts
-from zraft.job.state.sentences import joined
+from zraft.job.state.job_state import Phase
+from zraft.job.state.sentences import are, capitalized, listed, sentence
+from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
+from zraft.wire.endings import Ending
+from zraft.wire.run_record import RunKey
+
+
+class _Told(NamedTuple):
+    """What the messages have said so far."""
+
+    last: Sight | None = None
+    run: tuple[Term, int] = (0, 0)
+    """The newest run that they have called working, or else the first that they have seen."""
+    outage_end: RunKey | None = None
+    """The run that has ended the last outage of which they have told."""
 
 
 class Messages:
@@ -22,62 +40,81 @@ class Messages:
 
     def __init__(self, read_runs: Callable[[], Sequence[JobRun]]) -> None:
         self._read_runs = read_runs
-        self._before: Sight | None = None
-        """The earlier sight whose run the next message compares with the current one, to explain its end."""
-        self._cause = ""
-        """The sentence of the last message on why the job has moved; empty if it had none."""
-        self._last_level = Level.OK
+        self._told = _Told()
+        self._told_before = _Told()
+        """The same without the last message."""
 
     def next(self, sight: Sight, *, is_last_unsent: bool = False) -> str:
-        """Return the message for a sight. With `is_last_unsent`, it replaces the last message, and keeps its cause."""
-        unsent_cause = self._cause if is_last_unsent else ""
-        self._cause = self._why_moved(sight) or unsent_cause
-        if sight.run is not None and (sight.stage is Stage.WORKS or self._before is None):
-            self._before = sight
-        verdict = sight.verdict
-        parts = [verdict.level, _where(sight), self._cause]
-        if self._cause and sight.stage is Stage.HANDOVER and sight.node is None:
-            parts.append("No new run has started yet.")
-        if self._last_level is not Level.OK:  # The verdict may speak only of the earlier fault.
-            parts.append(_faulty_nodes(sight))
-        self._last_level = verdict.level
-        # If `_where` has named the job's node, leave out the statements that would only repeat that.
-        news = [each for each in verdict.statements if sight.node is None or not each.startswith(JOB_IS_UP)]
-        parts += [verdict.text, joined(*news)]
-        return one_line("  ".join(part for part in parts if part))
+        """Return the message for a sight. With `is_last_unsent`, it replaces the last message, and keeps its news."""
+        if is_last_unsent and self._told_before.last is not None:
+            self._told = self._told_before
+        self._told_before = self._told
+        job, problem = self._about_job(sight)
+        is_new_base = sight.stage is Stage.WORKS or self._told.last is None
+        self._told = self._told._replace(last=sight, run=(is_new_base and sight.run) or self._told.run)
+        sentences = (sentence(job), _about_rest(sight, problem))
+        return one_line(f"{sight.verdict.level}  {with_hosts(' '.join(filter(None, sentences)), sight.hosts)}")
 
-    def _why_moved(self, sight: Sight) -> str:
-        """Return a sentence on why the earlier run has ended; empty if it has not, or that is not worth reporting."""
-        before = self._before
-        if before is None or before.run is None or before.run == sight.run or sight.stage is Stage.GONE:
+    def _about_job(self, sight: Sight) -> tuple[str, str]:
+        """Return the clause on the job, and its problem if that clause does not have it."""
+        if sight.stage is Stage.WORKS and sight.node is not None:
+            outage = self._ended_outage(sight)
+            if outage or not _names(sight.problem, sight.node):
+                return outage or f"the job runs on {sight.node}", sight.problem
+        if sight.stage is Stage.GONE:
+            return "no node answers", ""
+        if sight.problem or sight.node is not None:
+            return sight.problem or f"the job is {'starting ' * (sight.phase is Phase.STARTING)}on {sight.node}", ""
+        if sight.phase is not Phase.NONE:
+            return _last_seen(self._read_runs()), ""
+        return "" if sight.stage is not Stage.WORKS else f"the leader is {sight.leader}", ""
+
+    def _ended_outage(self, sight: Sight) -> str:
+        """Return how the job has come to its run, and how long it was down; empty if no outage is to be told."""
+        last, told_run, told_end = self._told
+        # A run that is the same can only have recovered from a failed health check.
+        if last is None or (told_run == sight.run and last.stage is not Stage.DOWN):
             return ""
-        term, _ = before.run
-        runs = [run for run in self._read_runs() if run.node == before.node and run.term >= term and run.ending]
-        has_moved = sight.node != before.node
-        if runs and (has_moved or _is_news(runs[-1], sight)):
-            return f"The job's run on {before.node} has ended: {why_ended(runs[-1], with_output=False)}."
-        return f"The job was on {before.node}." if has_moved else ""
+        runs = self._read_runs()
+        numbers = [run.key[:2] for run in runs]
+        told = max((each for each in numbers if each <= told_run), default=(0, 0))
+        outage = outage_before_last(runs[bisect_left(numbers, told) :])
+        if not outage or runs[-1].node != sight.node or runs[-1].key == told_end:
+            return ""
+        self._told = self._told._replace(outage_end=runs[-1].key)
+        first, *failed = outage
+        # A restart that has worked may be weeks old, so it is left out of a message that has another reason.
+        is_planned = first.ending in (Ending.RESTART, Ending.CHANGED, Ending.RECYCLED) and first.node == sight.node
+        if is_planned and last.stage is Stage.WORKS and not last.problem and sight.is_news_after(last):
+            return ""
+        way = f"is back on {sight.node}" if first.node == sight.node else f"moved from {first.node} to {sight.node}"
+        then = f", then {len(failed):,} failed {'runs' if failed[1:] else 'run'}" if failed else ""
+        return f"the job {way} ({why_moved(first)}{then}); {down_for(outage)}"
 
 
-def _is_news(run: JobRun, sight: Sight) -> bool:
-    """Return whether to report why a run has ended, although the job has stayed on its node.
+def _last_seen(runs: Sequence[JobRun]) -> str:
+    if not runs:
+        return "the job may be down"
+    run = runs[-1]
+    time = datetime.fromtimestamp(run.until_ms // 1_000, UTC).astimezone()
+    why = f" ({why_moved(run)})" if run.ending else ""
+    return f"the job {'ended' if run.is_over else 'was last seen'} on {run.node} at {time:%H:%M:%S}{why}"
 
-    A successful restart or change is not reported, since it may have happened weeks ago.
-    """
-    if run.ending in (Ending.RESTART, Ending.CHANGED):
-        return sight.stage is not Stage.WORKS
-    return run.ending is not Ending.RECYCLED
 
-
-def _faulty_nodes(sight: Sight) -> str:
+def _about_rest(sight: Sight, problem: str) -> str:
+    """Return one sentence on what is wrong with the cluster, the job and single nodes; empty if nothing is."""
     faulty = sight.faulty
-    groups = {"Not up": faulty.down, "Unfit": faulty.unfit, "Cannot write log or events": faulty.unrecorded}
-    text = "  ".join(f"{label}: {' '.join(sorted(nodes))}." for label, nodes in groups.items() if nodes)
-    return with_hosts(text, sight.hosts)
+    cause = "" if faulty.down and sight.verdict.level is Level.NO_LEADER else sight.verdict.cause
+    down = sorted(node for node in faulty.down if not _names(cause, node))
+    clauses = (
+        cause,
+        problem if cause else capitalized(problem),
+        f"{are(down)} down" if down else "",
+        f"{are(sorted(faulty.unfit))} unfit" if faulty.unfit else "",
+        f"{listed(sorted(faulty.unrecorded))} cannot write logs or events" if faulty.unrecorded else "",
+    )
+    return f"{'; '.join(filter(None, clauses))}." if any(clauses) else ""
 
 
-def _where(sight: Sight) -> str:
-    if sight.node is None:
-        return ""
-    verb = "runs" if sight.stage is Stage.WORKS else "is"
-    return f"The job {verb} on {sight.node}."
+def _names(text: str, node: NodeId) -> bool:
+    return node in re.split(r"[\s,:;()]+", text)

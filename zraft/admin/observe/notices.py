@@ -15,8 +15,10 @@ from zraft.admin.observe.findings import Level, Verdict
 from zraft.admin.observe.verdict import Processes, ProcessState, judge
 from zraft.discovery.hostnames import Hosts, hosts_of
 from zraft.job.state.job_state import Cause, JobState, Phase, job_state
+from zraft.job.state.job_words import explain
 from zraft.job.state.standbys import troubles_of
 from zraft.raft.types import NodeId, Term
+from zraft.wire.fitness import obstacle_text
 from zraft.wire.hook_output import status_without_output
 from zraft.wire.requests import Status
 
@@ -72,6 +74,10 @@ class Sight(NamedTuple):
     """The term and the number of the job's run."""
     faulty: Faulty = Faulty()
     hosts: Hosts = frozendict()
+    leader: NodeId | None = None
+    phase: Phase = Phase.NONE
+    problem: str = ""
+    """What is wrong with the job, as a clause; empty if nothing is, or if it only waits for its next run."""
 
     @property
     def state(self) -> tuple[Level, NodeId | None, bool, frozenset[NodeId]]:
@@ -93,10 +99,21 @@ def sight_of(statuses: Mapping[NodeId, Status | None], processes: Processes) -> 
     job = job_state(statuses)
     stage = _stage(verdict, job)
     sight = Sight(verdict, stage, faulty=_faulty(verdict, job, stage), hosts=hosts_of(statuses.values()))
+    leader = None if job.facts.leader is None else job.facts.leader.node
+    sight = sight._replace(leader=leader, phase=job.phase, problem=_problem(job))
     if job.run is None or stage is Stage.CRASH_LOOP:
         return sight
     reported = job.run.told  # The run as its node has reported it.
     return sight._replace(node=job.node, run=(reported.term, reported.seq))
+
+
+def _problem(job: JobState) -> str:
+    if (words := explain(job)) is not None and job.cause not in (Cause.NO_LEADER, Cause.SLOW_HANDOVER):
+        return f"{words.text} ({job.stop.reason})" if job.stop and job.stop.reason else words.text
+    leader = job.facts.leader
+    if leader is not None and leader.condition is not None and leader.condition.cleanup_obstacle:
+        return obstacle_text(leader.node, leader.condition.cleanup_obstacle)
+    return ""
 
 
 def _faulty(verdict: Verdict, job: JobState, stage: Stage) -> Faulty:

@@ -26,7 +26,7 @@ from zraft.job.state import addresses, holder_words
 from zraft.job.state.finishing import finishing_text
 from zraft.job.state.job_state import Cause, JobState, Phase, Severity, job_among
 from zraft.job.state.job_words import explain, handover
-from zraft.job.state.sentences import LAST_OUTPUT, are, capitalized, listed, sentence
+from zraft.job.state.sentences import LAST_OUTPUT, are, capitalized, first_sentence, listed, sentence
 from zraft.job.state.standbys import held_back, unfit_nodes
 from zraft.raft.types import NodeId
 from zraft.releases import is_old_release
@@ -43,8 +43,6 @@ _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
 _JOB_LEVELS = {None: Level.OK, Severity.DEGRADED: Level.DEGRADED, Severity.FAILING: Level.FAILING}
 _UPGRADE = "Stop it, upgrade it, and start it."
 BY_INJECTION = "by fault injection. Run: zraft cluster heal"
-JOB_IS_UP = ("The job has been running on ", "The job is active on ")
-"""How the statements begin that say only where the job works."""
 
 
 class ProcessState(NamedTuple):
@@ -74,7 +72,8 @@ def judge(
     been no leader, if that is known.
     """
     if sides := rival_sides(statuses):
-        return Verdict(Level.SPLIT_BRAIN, split_brain.summary(sides), _split_brain_steps(split_brain.advice(sides)))
+        text = split_brain.summary(sides)
+        return Verdict(Level.SPLIT_BRAIN, text, _split_brain_steps(split_brain.advice(sides)), first_sentence(text))
     nodes = voter_count(statuses, members)
     # Ignore the supervisor if it knows none of the nodes that are down, since those then run on other hosts.
     is_supervised = any(name in (processes or ()) for name in nodes.down)
@@ -95,7 +94,7 @@ def judge(
     hosts = hosts_of(statuses.values())
     # Add host names to the names of nodes, except in a quoted line of the job's output.
     advice = tuple(each if each.startswith(LAST_OUTPUT) else with_hosts(each, hosts) for each in verdict.statements)
-    return Verdict(verdict.level, with_hosts(verdict.text, hosts), advice)
+    return Verdict(verdict.level, with_hosts(verdict.text, hosts), advice, verdict.cause)
 
 
 def _with_leader(job: JobState, processes: Processes, leader: Status, before: NodeId | None) -> Iterator[Finding]:

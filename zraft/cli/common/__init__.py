@@ -14,8 +14,8 @@ No command imports another command, so whatever two of them need belongs here. N
   runs one after each change.
 * Output: `streams` sets up the standard streams, `terminal` has tables and colours, `history_table` fits a long table
   to the terminal, `fields` aligns labelled lines, `width` measures text, and `screen` draws on the whole terminal.
-* Wording: `status_text` for the status of nodes, `event_text` for events, `hook_words` for runs of hooks, `run_words`
-  for runs of the job, `token_text` for join tokens, and `dropped_keys` for the client keys that must be renewed.
+* Wording: `status_text` for the status of nodes, `event_text` for events, `hook_words` for runs of hooks,
+  `token_text` for join tokens, and `dropped_keys` for the client keys that must be renewed.
 * Files: `recording` writes and replays recordings of the monitor, and `units` has the parts of a systemd unit that
   depend on the job.
 """

@@ -2,9 +2,12 @@
 
 from collections.abc import Iterator
 
+from msgspec.structs import asdict
+
+from zraft.admin.job.history import JobRun
+from zraft.admin.job.run_words import why_moved
 from zraft.admin.observe.roles import role_word
-from zraft.cli.common.hook_words import end_text
-from zraft.cli.common.run_words import with_output
+from zraft.cli.common.hook_words import end_text, with_output
 from zraft.monitor.election_words import election_cause, election_outcome
 from zraft.raft.types import NodeId, Role
 from zraft.text import ascii_json, iso, one_line
@@ -32,6 +35,7 @@ from zraft.wire.event_types import (
     VoteEvent,
 )
 from zraft.wire.events import Event, as_json
+from zraft.wire.run_record import RunRecord
 from zraft.wire.script_exit import ExitReason
 from zraft.wire.script_lease import kind_word
 
@@ -89,6 +93,8 @@ def _description(event: Event, body: Body | None) -> str:  # noqa: PLR0912 - one
             text = f"{body.level} {body.message}"
         case HookEvent():
             text = _hook(body)
+        case RunRecord():
+            text = _run(body)
         case VoteEvent():
             text = _vote(body)
         case CandidacyEvent():
@@ -162,6 +168,16 @@ def _hook_details(run: HookEvent) -> Iterator[str]:
         yield f"{run.target} answered"
     if run.not_powered_off:
         yield f"without a power-off of {run.not_powered_off}"
+
+
+def _run(record: RunRecord) -> str:
+    """Return what a node has heard of a run of the job."""
+    run = JobRun(**asdict(record))
+    release = f", release {run.release}" if run.release else ""
+    state = "not ready yet" if run.ready_ms is None else "ready"
+    lasted = f"{'' if run.is_over else 'at least '}{run.duration_ms / 1_000:.3f} s"
+    course = f"ended after {lasted}; {why_moved(run)}" if run.ending else f"{state}, after {lasted}"
+    return f"job on {run.node} in term {run.term}{release}: {course}"
 
 
 def _failed_check(body: HookEvent | TransferEvent) -> str:

@@ -65,3 +65,8 @@ def purpose_text(run: HookRun, previous: HookRun | None) -> str:
         return "node startup"
     has_failed_before = previous is not None and previous.event == "follower" and previous.exit_code != 0
     return "retry" if has_failed_before else "to clean up"
+
+
+def with_output(reason: str, output: str) -> str:
+    """Return a reason, followed by the last line that the job or hook printed, if there is one."""
+    return f"{reason}; output: {output}" if output else reason

@@ -1,14 +1,16 @@
 """``zraft job history``: the runs of the job, and why each has ended."""
 
 import json
-import time
-from collections.abc import Iterable
-from typing import Any
+from collections.abc import Iterable, Sequence
+from typing import Annotated, Any
 
-from zraft.admin.job.history import Ending, JobRun, read_job_runs, why_ended
+import typer
+
+from zraft.admin.job.history import JobRun, folded, job_runs, read_job_events
+from zraft.admin.job.run_words import cause, details, downtime, why_ended
 from zraft.cli.common.history_table import Columns, print_history
-from zraft.cli.common.options import AsJson, ConfigFile, Timeout
-from zraft.cli.common.run_words import cause_text, with_output
+from zraft.cli.common.hook_words import with_output
+from zraft.cli.common.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line
@@ -21,42 +23,50 @@ from zraft.job.state.stop_words import since_text
 from zraft.text import iso, spoken
 from zraft.wire.requests import NO_EVENT_FILE, Status
 
-_COLUMNS = Columns(("NODE", "STARTED", "DURATION", "GAP", "REASON"), times=("STARTED",))
+_MARKS = ("cut_short", "grace_expired", "needed_sigkill", "assumed_stopped")
+"""The keys that JSON has only if they are true."""
 
 
-def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJson = False) -> None:
+def history(
+    *,
+    since: Annotated[str | None, typer.Option(metavar="TIME", help=SINCE_HELP)] = None,
+    config_file: ConfigFile = None,
+    timeout: Timeout = 2.0,
+    as_json: AsJson = False,
+) -> None:
     """List the job's runs, and why each ended.
 
     Use it first if the job moved, restarted or was down.
 
-    The oldest run comes first. GAP is the time until the next run started. After a crash or a failed health check, the
-    reason includes the last line of output. If hooks start and stop your service, a run lasts while it is active.
+    The oldest run comes first. GAP is how long the job was down afterwards, until the next run was ready. A run that
+    never became ready counts as down. A crash loop is one row; --json lists each crash.
 
-    A time with ~ is an estimate. If a node is unreachable, the others still know when it was the leader, and each such
-    period is listed as one run, unless the job was stopped. A note says if runs may be missing. zraft hooks history
-    lists the runs of all hooks.
+    A run counts only as long as a node saw it. If its end is not known, > and < mark the bounds. A gap with ~ spans two
+    clocks that no node has compared. zraft hooks history lists the runs of all hooks.
 
     Exit code 3: no node is reachable, and the list has only what this host recorded.
     """
-    config, statuses = ask_all(find_config(config_file))
-    has_job = any(map(_knows_of_job, statuses.values()))
+    begin_ms = since_ms(since)
+    config = find_config(config_file)
+    found = read_job_events(config, timeout_s=timeout, records=LocalRecords(config))
+    config, statuses = ask_all(config)
     job = job_state(statuses)
-    stop = job.stop
-    found = read_job_runs(config, timeout_s=timeout, records=LocalRecords(config), has_job=has_job, stop=stop)
-    for note in (*found.notes, *found.holes, *_about_event_files(statuses.values())):
+    runs = job_runs(found.events, statuses)
+    # An outage that reaches into the time is shown with the run before it.
+    runs = [run for run in runs if run.until_ms + (run.gap_ms or 0) >= begin_ms or run.is_running]
+    for note in (*found.notes, *_about_event_files(statuses.values())):
         print_note(note)
     if finishing := finishing_text(job.facts.finishing_run):
         print_note(finishing)
-    elif stop is not None:
-        print_note(f"the job is stopped, {since_text(stop)}; to run it again: zraft job start")
-    now_ms = time.time_ns() // 1_000_000
+    elif job.stop is not None:
+        print_note(f"the job is stopped, {since_text(job.stop)}; to run it again: zraft job start")
     if as_json:
-        print(json.dumps([_keys(run, now_ms) for run in found.runs]))
-    elif found.runs:
-        print_history(_COLUMNS, [_line(run, now_ms, has_answer=found.has_answer) for run in found.runs])
-    elif found.has_answer:
-        print_wrapped("No runs are recorded.")
-    if not found.has_answer:
+        print(json.dumps([_keys(run) for run in runs]))
+    elif runs:
+        print_history(*table(runs))
+    elif any(statuses.values()):
+        print_wrapped("No runs are recorded since then." if since else "No runs are recorded.")
+    if not any(statuses.values()):
         raise Unavailable(f"none of {', '.join(statuses)} answers; is the cluster running? zraft cluster up")
 
 
@@ -71,57 +81,56 @@ def _about_event_files(statuses: Iterable[Status | None]) -> list[str]:
     ]
 
 
-def _knows_of_job(status: Status | None) -> bool:
-    """Return whether a node has a job, or knows of a run on another node, as a tie-breaker does."""
-    if status is None or status.condition is None:
-        return False
-    newest = status.condition.runs  # The node's summary of the newest run anywhere.
-    return status.condition.has_job or (newest is not None and bool(newest.node))
-
-
-def _keys(run: JobRun, now_ms: int) -> dict[str, Any]:
-    keys: dict[str, Any] = {
+def _keys(run: JobRun) -> dict[str, Any]:
+    return {
         "node": run.node,
         "term": run.term,
         "started": iso(run.started_ms),
-        "ended": None if run.ended_ms is None else iso(run.ended_ms),
-        "duration_ms": run.duration_ms(now_ms),
+        "ready": None if run.ready_ms is None else iso(run.ready_ms),
+        "ended": None if run.is_running else iso(run.until_ms),
+        "duration_ms": run.duration_ms,
         "gap_ms": run.gap_ms,
-        "cause": run.ending,
-        "reason": why_ended(run, with_output=True) or None,
+        "down_ms": run.down_ms,
+        "release": run.release or None,
+        "restarts": run.restarts,
+        "cause": run.ending or None,
+        "reason": why_ended(run) or None,
         "output": run.output,
         "estimated": run.is_estimated,
+        **{name: True for name in _MARKS if getattr(run, name)},
+        **({} if run.power_off is None else {"power_off": run.power_off._asdict()}),
     }
-    if run.cut_short:
-        keys["cut_short"] = True
-    if run.grace_expired:
-        keys["grace_expired"] = True
-    if run.needed_sigkill:
-        keys["needed_sigkill"] = True
-    if run.assumed_stopped:
-        keys["assumed_stopped"] = True
-    if run.power_off is not None:
-        keys["power_off"] = run.power_off._asdict()
-    return keys
 
 
-def _line(run: JobRun, now_ms: int, *, has_answer: bool) -> Line:
-    mark = "~" if run.is_estimated else ""
-    duration = mark + spoken(run.duration_ms(now_ms) / 1_000)
-    gap = "-" if run.gap_ms is None else mark + spoken(run.gap_ms / 1_000)
-    reason = _reason(run, has_answer=has_answer)
-    if run.power_off is not None:
-        cause = "host lost" if run.ending is Ending.HOST_LOST else reason  # The power-off names the node.
-        reason = f"{cause}; {run.power_off.text}"
-    if run.assumed_stopped:
-        reason += "; assumed stopped by command"
-    return Line((run.node, iso(run.started_ms), duration, gap, reason), "")
+def table(runs: Sequence[JobRun]) -> tuple[Columns, list[Line]]:
+    """Return the table, with the column RELEASE only if a run has one."""
+    has_release = any(run.release for run in runs)
+    lines = []
+    for row in folded(runs):
+        first = row[0]
+        is_bound = any(run.is_estimated for run in row)
+        duration = (">" if is_bound else "") + spoken(sum(run.duration_ms for run in row) / 1_000)
+        gap = "-" if first.down_ms is None else "".join(downtime(row))
+        release = [first.release or "-"] if has_release else []
+        lines.append(Line((first.node, iso(first.started_ms), duration, gap, *release, _reason(row)), ""))
+    headers = ("NODE", "STARTED", "DURATION", "GAP", *(["RELEASE"] if has_release else []), "REASON")
+    return Columns(headers, times=("STARTED",)), lines
 
 
-def _reason(run: JobRun, *, has_answer: bool) -> str:
-    """Return the column REASON. `has_answer` says whether any node has answered; if not, a run may be over."""
-    if run.ending is not None:
-        return with_output(f"{cause_text(run)} ({run.detail})" if run.detail else cause_text(run), run.output)
-    if not (has_answer and run.is_recorded):
-        return "(no end recorded)"
-    return "(still active)" if run.has_succeeded else "(still running)"
+def _reason(row: Sequence[JobRun]) -> str:
+    run = row[-1]
+    if run.ending:
+        nodes = len({each.node for each in row})
+        count = f" {len(row):,} times" * (len(row) > 1) + f" on {nodes} nodes" * (nodes > 1)
+        text = with_output(cause(run) + count + (f" ({more})" if (more := details(run)) else ""), run.output)
+    elif run.is_running:
+        text = "(still active)" if run.has_succeeded else "(still running)"
+    else:
+        text = "(no end recorded)"
+    restarts = sum(each.restarts for each in row)
+    remarks = {
+        f"recycled itself {'once' if restarts == 1 else f'{restarts:,} times'}": restarts,
+        "" if run.power_off is None else run.power_off.text: run.power_off,
+        "assumed stopped by command": run.assumed_stopped,
+    }
+    return "; ".join([text, *(remark for remark, applies in remarks.items() if applies)])

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft.admin.job.output import Change, Notice, Output, follow_output, read_output
-from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, unanswered
 from zraft.cli.job.place import how_to_give
@@ -41,6 +41,7 @@ def logs(
         typer.Option("--lines", "-n", metavar="LINES", min=0, help="Only the last lines; default: all, with -f 20."),
     ] = None,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Also print new lines, until Ctrl-C.")] = False,
+    since: Annotated[str | None, typer.Option(metavar="TIME", help=SINCE_HELP)] = None,
     config_file: ConfigFile = None,
     timeout: Timeout = 1.0,
     as_json: AsJson = False,
@@ -55,19 +56,21 @@ def logs(
 
     --json prints one array; with -f, one object per line. Exit code 3: no node is reachable; -f waits for them.
     """
+    begin_ms = since_ms(since)
     config, statuses = ask_all(client_config(config_file), timeout_s=timeout)
     past = read_output(config, statuses)
     if not past.events and not follow:  # No node has answered.
         print_note(f"the log files of this host can be read without a node: {_IN_FILES}")
         raise unanswered(config)
-    if follow and count is None:
+    if follow and count is None and since is None:
         count = _FOLLOW_TAIL
     lines = past.lines
     if not lines and job_state(statuses).phase is Phase.NONE:
         print_note(f"no node has a job; {how_to_give(config.path)}")
+    lines = [line for line in lines if happened_ms(line, body_of(line)) >= begin_ms]
     if count is not None:
         lines = lines[max(0, len(lines) - count) :]
-    for note in notes(past, lines, wants_more=count is None or count > len(lines)):
+    for note in notes(past, lines, wants_more=count is None or count > len(lines), begin_ms=begin_ms):
         print_note(note)
     make_private()
     if as_json and not follow:
@@ -78,17 +81,18 @@ def logs(
     if follow:
         sys.stdout.flush()
         for each in follow_output(config, past):
-            _show(each, config, as_json=as_json)
+            if isinstance(each, Notice) or happened_ms(each, body_of(each)) >= begin_ms:
+                _show(each, config, as_json=as_json)
             sys.stdout.flush()
 
 
-def notes(past: Output, shown: list[Event], *, wants_more: bool) -> Iterator[str]:
+def notes(past: Output, shown: list[Event], *, wants_more: bool, begin_ms: int = 0) -> Iterator[str]:
     """Yield which lines are missing, and where they are. With `wants_more`, the user asked for more than `shown`."""
     for node in past.missing:
         yield f"{node} {_NOTICES[Change.MISSING]}"
     # Lines that a node has dropped matter only within the time that the user has asked for.
-    since_ms = happened_ms(shown[0], body_of(shown[0])) if shown and not wants_more else 0
-    if incomplete_nodes := past.forgetful(since_ms):
+    oldest_ms = happened_ms(shown[0], body_of(shown[0])) if shown and not wants_more else begin_ms
+    if incomplete_nodes := past.forgetful(oldest_ms):
         yield f"older lines of {' '.join(incomplete_nodes)} may be missing; on each node's host: {_IN_FILES}"
 
 

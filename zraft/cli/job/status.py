@@ -10,17 +10,19 @@ is any member, seen as a candidate to take over the job.
 
 import json
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import takewhile
 from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
-from zraft.admin.job.history import Ending, JobRun, last_move, read_job_runs, why_ended
+from zraft.admin.job.history import FAILURES, JobRun, job_runs, last_move, outage_before_last, read_job_events
 from zraft.admin.job.output import read_output
+from zraft.admin.job.run_words import down_for, why_ended, why_moved
 from zraft.admin.observe import drift
 from zraft.cli.common.fields import Field, aligned
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
-from zraft.cli.common.run_words import cause_text
 from zraft.cli.common.status_text import job_of
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config, unanswered
@@ -40,6 +42,7 @@ from zraft.job.state.job_words import explain, failed_followers
 from zraft.job.state.standbys import Standby, Takeover, standbys_of
 from zraft.raft.types import NodeId
 from zraft.text import iso, one_line, spoken
+from zraft.wire.endings import Ending
 from zraft.wire.event_reading import decoded
 from zraft.wire.event_types import (
     HookEvent,
@@ -100,10 +103,16 @@ class Report(NamedTuple):
     """Notes on a sample hook that was edited while its nodes ran."""
 
     @property
+    def present_runs(self) -> list[JobRun]:
+        """The runs of the release that has run last, since the job itself was last changed."""
+        since_change = takewhile(lambda run: run.ending != Ending.CHANGED, reversed(self.runs))
+        return [run for run in since_change if run.release == self.runs[-1].release][::-1]
+
+    @property
     def crashes(self) -> int:
-        """How many runs have crashed in the last hour, on any node."""
+        """How many of the `present_runs` have crashed in the last hour, on any node."""
         since_ms = time.time() * 1_000 - HOUR_MS
-        return sum(run.ending is Ending.CRASH and (run.ended_ms or 0) >= since_ms for run in self.runs)
+        return sum(run.ending == Ending.CRASH and run.until_ms >= since_ms for run in self.present_runs)
 
     @property
     def status(self) -> Status | None:
@@ -116,8 +125,8 @@ class Report(NamedTuple):
         if self.job.run is None:
             return None
         reported = self.job.run.told
-        recorded = [run for run in self.runs if run.term == reported.term]
-        return max(reported.restarts, len(recorded) - 1)
+        recorded = {run.seq: 1 + run.restarts for run in self.runs if run.term == reported.term}
+        return max(reported.restarts, sum(recorded.values()) - 1)
 
     @property
     def standbys(self) -> list[Standby]:
@@ -156,18 +165,28 @@ def status(config_file: ConfigFile = None, timeout: Timeout = 1.0, as_json: AsJs
 
 def _with_past(report: Report, config: Config, statuses: Mapping[NodeId, Status | None]) -> Report:
     """Return the report with the past runs and the last output of the job, if the caller may read them."""
-    job = report.job
     try:
         output = read_output(config, statuses)
-        history = read_job_runs(config, records=LocalRecords(config), has_job=job.facts.has_job, stop=job.stop)
+        history = read_job_events(config, records=LocalRecords(config))
     except AccessDenied as error:
         print_note(f"the crashes, the last move and the output are left out: {error}")
         return report
     if all(statuses.values()):  # Otherwise, the list of nodes says who does not answer.
         for note in history.notes:
             print_note(note)
-    lines = [line for line, body in decoded(output.lines) if isinstance(body, HookEvent) and body.event == "leader"]
-    return report._replace(runs=history.runs, output=lines[-LAST_LINES:])
+    return with_output(report._replace(runs=job_runs(history.events, statuses)), output.lines)
+
+
+def with_output(report: Report, lines: Iterable[Event]) -> Report:
+    """Return the report with the last lines of the job, apart from those of another release."""
+    present = {run.key for run in report.present_runs}
+
+    def is_present(line: HookEvent) -> bool:
+        count = bisect_right(report.runs, (line.term, line.seq), key=lambda run: run.key[:2])
+        return not count or report.runs[count - 1].key in present
+
+    own = [(line, body) for line, body in decoded(lines) if isinstance(body, HookEvent) and body.event == "leader"]
+    return report._replace(output=[line for line, body in own if is_present(body)][-LAST_LINES:])
 
 
 def as_lines(report: Report) -> Iterator[str]:
@@ -178,7 +197,7 @@ def as_lines(report: Report) -> Iterator[str]:
         return
     if problem := _problem(report):
         yield f"  {problem}"
-    fields = [*_command_fields(report), *_move_fields(report.runs), *_power_off_fields(report)]
+    fields = [*_command_fields(report), *_move_fields(report), *_power_off_fields(report)]
     yield from aligned([*fields, *_standby_fields(report), *_follower_output_fields(job)])
     for edit in report.edits:
         yield f"warning: {edit}"
@@ -189,8 +208,7 @@ def as_lines(report: Report) -> Iterator[str]:
 def output_lines(report: Report) -> Iterator[str]:
     """Yield the last lines of the job.
 
-    A change of the job restarts its nodes. So a line from an earlier process of a node, which has no `boot_id`, may be
-    that of another job, and is left out.
+    A line from an earlier process of a node, which has no `boot_id`, may be that of another release, and is left out.
     """
     lines = [line for line in report.output if line.boot_id]
     width = max((len(line.node) for line in lines), default=0)
@@ -216,6 +234,7 @@ def _headline(report: Report) -> str:
         place = ", ".join(filter(None, (host_text, pid_text)))
         where = f"{job.node} ({place})" if place else job.node
         text = f"{job.phase} on {where}; {_RUN_WORDS.get(job.run.state, 'the last run ended')} {age} ago"
+        text += f", release {report.runs[-1].release}" if report.runs and report.runs[-1].release else ""
     if crashes := report.crashes:
         text += f", {crashes:,} {'crash' if crashes == 1 else 'crashes'} in the last hour"
     return text
@@ -248,13 +267,17 @@ def _command_fields(report: Report) -> Iterator[Field]:
         yield name_in(job, "follower"), command_text(job.follower)
 
 
-def _move_fields(runs: Sequence[JobRun]) -> Iterator[Field]:
+def _move_fields(report: Report) -> Iterator[Field]:
+    """Yield the last move, unless it was a failure of another release."""
+    runs = report.runs
     move = last_move(runs)
-    if move is None:
+    if move is None or (move.ending in FAILURES and move not in report.present_runs):
         return
-    when = "" if move.ended_ms is None else f", {spoken(max(0, time.time() - move.ended_ms / 1_000))} ago"
-    why = ": ".join(filter(None, (cause_text(move), move.detail)))
-    yield "Last move", f"{move.node} to {runs[-1].node}{when} ({why})"
+    when = spoken(max(0, time.time() - move.until_ms / 1_000))
+    # The outage has ended with the first run on the new node that became ready.
+    end = next((at for at in range(runs.index(move) + 1, len(runs)) if runs[at].ready_ms is not None), None)
+    down = "" if end is None else f"; {down_for(outage_before_last(runs[: end + 1]))}"
+    yield "Last move", f"{move.node} to {runs[-1].node}, {when} ago ({why_moved(move)}){down}"
     if move.output:
         yield "", f"last output on {move.node}: {move.output}"
 
@@ -372,8 +395,8 @@ def _stop_keys(stop: StopView) -> dict[str, Any]:
 
 
 def _move_keys(move: JobRun, to: NodeId) -> dict[str, Any]:
-    ended = None if move.ended_ms is None else iso(move.ended_ms)
-    reason = why_ended(move, with_output=True)
+    ended = iso(move.until_ms)
+    reason = why_ended(move)
     power_off = {} if move.power_off is None else {"power_off": move.power_off._asdict()}
     return {"from": move.node, "to": to, "time": ended, "ending": move.ending, "reason": reason, **power_off}
 

@@ -16,11 +16,11 @@ from itertools import zip_longest
 from math import inf
 from typing import NamedTuple
 
-from zraft.client.observe.endings import Ending, ending_of_transfer
 from zraft.client.observe.last_contact import Contacts, Link, contacts
 from zraft.machines.history.commands import Leadership
 from zraft.raft.transfer_reason import UNSTATED, TransferReason, Why
 from zraft.raft.types import Cause, NodeId, Role, Term
+from zraft.wire.endings import Ending, ending_of_transfer
 from zraft.wire.event_reading import Decoded, decoded
 from zraft.wire.event_types import (
     CandidacyEvent,
@@ -40,7 +40,19 @@ from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 from zraft.wire.script_lease import StopCause
 from zraft.wire.transfer_words import job_failed
 
-PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process", "job"]
+PERIOD_KINDS = [
+    "candidacy",
+    "vote",
+    "role",
+    "hook",
+    "transfer",
+    "stopping",
+    "started",
+    "fault",
+    "process",
+    "job",
+    "run",
+]
 """The kinds of events from which `leader_periods` learns."""
 TIME_UNKNOWN = " (time unknown)"
 """Ends the `why` of a leadership whose end no node has recorded. Its `to_ms` is the earliest possible end."""

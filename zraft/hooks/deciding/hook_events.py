@@ -28,7 +28,7 @@ def hook_event(run: OrderedRun, program: Program, report: RunReport, output: str
         event = replace(event, exit_code=report.exit_code, signal=report.signal, duration_ms=report.duration_ms)
     match report:
         case Started():
-            event = replace(event, state=HookState.STARTED.value, links=report.links)
+            event = replace(event, state=HookState.STARTED.value, links=report.links, release=report.release)
         case Output():
             event = replace(event, stream=report.stream, line=report.line)
         case Dropped() | Stuck() | Exited():
@@ -39,6 +39,7 @@ def hook_event(run: OrderedRun, program: Program, report: RunReport, output: str
             event = replace(event, needed_sigkill=report.needed_sigkill, ended_leftovers=report.ended_leftovers)
         case Failed():
             event = replace(event, state=HookState.FAILED.value, exit_code=report.exit_code, reason=report.reason)
+            event = replace(event, release=report.release)
         case Skipped():
             event = replace(event, state=HookState.SKIPPED.value, reason=report.reason)
     return event

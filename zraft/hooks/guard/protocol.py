@@ -52,8 +52,9 @@ pong      n: of the ping
 renewed   n, late_ms: of the order; the longest delay of the guard's timer since the last such report
 waiting   what: the reason why no hook can start yet
 strays    text: what the guard does about the processes of that order
-started   seq, pid, links, at_ms: of the hook; the pid is also its process group and session. `links` is the
-          snapshot of `zraft.system.links` that the run follows, if its variables have asked for one or given one
+started   seq, pid, links, release, at_ms: of the hook; the pid is also its process group and session. `links` is the
+          snapshot of `zraft.system.links` that the run follows, if its variables have asked for one or given one.
+          They may also ask for the name of its release
 output    seq, stream, line, cut, holder, at_ms: a line of ``stdout`` or ``stderr``, and how many bytes were cut off
           its end. With `holder`, one of `HOLDER_REPORTS`, the line is the text of that report, and is never dropped
 dropped   seq, lines, at_ms: so many lines of output were dropped at this point
@@ -68,7 +69,7 @@ ended     seq, exit_code, signal, duration_ms, reason, late_ms, cut_short, neede
           negative signal. Two more are present only if true: `needed_sigkill`, and `ended_leftovers` for such a timeout
           with `exit_code_stands`
 skipped   seq, reason, at_ms: the run was never started: newer, end, deadline, stop, or done (by the guard itself)
-failed    seq, exit_code, reason, at_ms: the hook could not be started. Exit code 127: not found; 126: not
+failed    seq, exit_code, reason, release, at_ms: the hook could not be started. Exit code 127: not found; 126: not
           executable; null: neither
 released  term, secret: nothing is left of the hook of that lease, and the secret proves it
 rejected  reason: an order was invalid, and was ignored
@@ -179,7 +180,7 @@ SCRIPT_OPTIONS = (
     "exit_code_stands",
 )
 """The optional fields of a run that the guard passes on to the keeper."""
-_OPTIONAL_IN_REPORTS = ("links", "cut_short", "daemon_exit", "needed_sigkill", "ended_leftovers")
+_OPTIONAL_IN_REPORTS = ("links", "release", "cut_short", "daemon_exit", "needed_sigkill", "ended_leftovers")
 _OPTIONAL = {"retries", "needs_clean_stop", "spares_daemon", *SCRIPT_OPTIONS, *_OPTIONAL_IN_REPORTS}
 """Fields that may be left out."""
 HOLDER_CHANNEL = "_ZRAFT_REPORTS"
@@ -311,7 +312,7 @@ def _is_holder_report(value: object) -> bool:
 
 
 _RUN_REPORTS: Kinds = {
-    "started": {"seq": _is_integer, "pid": _is_integer, "links": _is_text},
+    "started": {"seq": _is_integer, "pid": _is_integer, "links": _is_text, "release": _is_text},
     "output": {
         "seq": _is_integer,
         "stream": _is_text,
@@ -331,7 +332,7 @@ _RUN_REPORTS: Kinds = {
         "ended_leftovers": _is_flag,
         "daemon_exit": _is_exit_status,
     },
-    "failed": {"seq": _is_integer, "exit_code": _is_integer_or_null, "reason": _is_line},
+    "failed": {"seq": _is_integer, "exit_code": _is_integer_or_null, "reason": _is_line, "release": _is_text},
     "skipped": {"seq": _is_integer, "reason": _is_text},
 }
 TIMED = ("started", "ended", "skipped", "failed")

@@ -55,6 +55,9 @@ class Run:
     After a failure of the leader hook, its other processes *linger*: they get a moment to exit before the stop signal.
     """
 
+    _release = ""
+    """The name of the job's release, if the order has asked for it."""
+
     def __init__(self, order: dict[str, Any], writer: Writer, poll: select.poll) -> None:
         self.seq: int = order["seq"]
         self.reason: str | None = None
@@ -273,7 +276,8 @@ class Run:
             # The forked child has written "<exit code> <message>". NOT_NOW stands for a passing shortage.
             code, _, sentence = self._failure.decode().partition(" ")
             exit_code = None if int(code) == NOT_NOW else int(code)
-            self._writer.put({"kind": "failed", "seq": self.seq, "exit_code": exit_code, "reason": sentence})
+            failed = {"kind": "failed", "seq": self.seq, "exit_code": exit_code, "reason": sentence}
+            self._writer.put(failed | {"release": self._release} if self._release else failed)
         else:
             reason = self.reason or "exit"
             result = self._result()
@@ -356,10 +360,11 @@ class Run:
             return
         self._close(self._start_pipe)
         self._start_pipe = None
-        snapshot, self._failure = read_start(self._start_data)
+        snapshot, self._release, self._failure = read_start(self._start_data)
         if not self._failure:
             started = {"kind": "started", "seq": self.seq, "pid": self._tree.pid}
-            self._writer.put(started | {"links": snapshot} if snapshot else started)
+            facts = {"links": snapshot, "release": self._release}
+            self._writer.put(started | {name: each for name, each in facts.items() if each})
 
     def _read_stream(self, descriptor: int) -> int:
         """Read once from a pipe; return the number of bytes."""

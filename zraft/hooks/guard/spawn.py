@@ -152,7 +152,11 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
             order["env"][HOLDER_CHANNEL] = str(pipes["channel"])
         what = order["cwd"]
         # Resolve symbolic links such as "current" now, so that a deployment cannot switch them under the run.
-        snapshot = _snapshot_for(order["env"], failure)
+        snapshot = _snapshot_for(order["env"])
+        asked = order["env"].pop(links.NAME_RELEASE, "")
+        release = links.release_name(what, *json.loads(asked)) if asked else ""
+        if snapshot or release:
+            os.write(failure, f"{snapshot}\0{release}\0".encode())
         start = links.pinned(what, order["argv"], order["env"], snapshot)
         os.chdir(start.cwd)
         what = order["argv"][0]
@@ -183,7 +187,7 @@ def _open_to_any_user(*pipes: int) -> None:
             os.fchmod(pipe, 0o666)
 
 
-def _snapshot_for(env: dict[str, str], start_pipe: int) -> str:
+def _snapshot_for(env: dict[str, str]) -> str:
     """Return the links that this run follows: it takes a snapshot, or has got that of the run which it undoes."""
     if links.TAKE_SNAPSHOT in env:
         snapshot = links.take_snapshot(json.loads(env.pop(links.TAKE_SNAPSHOT)))
@@ -193,17 +197,17 @@ def _snapshot_for(env: dict[str, str], start_pipe: int) -> str:
             os.write(2, os.fsencode(f"zraft: the release {target} is gone, so this cleanup follows the link {link}\n"))
     if snapshot:
         env[links.SNAPSHOT] = snapshot  # For the holder of floating IPs, which starts the command itself.
-        os.write(start_pipe, snapshot.encode() + b"\0")
     return snapshot
 
 
-def read_start(data: bytes) -> tuple[str, bytes]:
-    """Split the data of `Spawned.failure`: the snapshot that the run follows, and ``<exit code> <message>``.
+def read_start(data: bytes) -> tuple[str, str, bytes]:
+    """Split the data of `Spawned.failure`: the run's snapshot of links, its release, and ``<exit code> <message>``.
 
-    Either may be empty. There is a message only if the hook could not be started.
+    Each may be empty. There is a message only if the hook could not be started.
     """
-    snapshot, _, failure = data.rpartition(b"\0")
-    return snapshot.decode(), failure
+    facts, _, failure = data.rpartition(b"\0")
+    snapshot, _, release = facts.decode().partition("\0")
+    return snapshot, release, failure
 
 
 def _become_keeper(orders: int, reports: int, lock: int) -> NoReturn:

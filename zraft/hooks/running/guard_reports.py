@@ -84,6 +84,8 @@ class Started(RunReport, frozen=True, kw_only=True):
     """Its process, which also leads its process group and session."""
     links: str = ""
     """The snapshot of `zraft.system.links` that the run follows."""
+    release: str = ""
+    """The name of the job's release."""
 
 
 class Output(RunReport, frozen=True, kw_only=True):
@@ -165,6 +167,7 @@ class Failed(RunReport, frozen=True, kw_only=True):
     """127 if it was not found, 126 if it is not executable, and otherwise None."""
     reason: str
     """The cause, as a sentence."""
+    release: str = ""
     duration_ms: ClassVar[int] = 0
 
     @property

@@ -1,9 +1,10 @@
-"""What the job does, judged from the statuses of the nodes. No I/O.
+"""What the job does, judged from the statuses and events of the nodes. No I/O.
 
 These modules find the facts:
 
 * `job_state`: the one state from which every display starts.
 * `runs`: the newest run on each node.
+* `own_runs`: the record of each run that its node keeps.
 * `standbys`: which nodes could take over.
 * `addresses`: where the floating IPs are.
 

@@ -168,7 +168,8 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
             return _lost_processes(node, facts)
         case Cause.UNWATCHED_DAEMON:
             text = f"the job put itself into the background on {node}, so zraft cannot watch it"
-            return Words(text, (f"{_IN_FOREGROUND}, or add a health check.",))
+            other_way = "its health check must pass" if _has_check(node, facts) else "add a health check"
+            return Words(text, (f"{_IN_FOREGROUND}, or {other_way}.",))
         case Cause.NO_STANDBY:
             return _no_standby(fault, facts)
         case Cause.TAKEOVER_BLOCKED | Cause.POWER_OFF_FAILED:
@@ -224,7 +225,14 @@ def _lost_processes(node: NodeId, facts: Facts) -> Words:
     text = f"the job may be down, since all processes that the leader hook started on {node} are gone"
     if crash := facts.runs[node].told.daemon_crash:
         text = f"the job may be down, since the daemon that the leader hook started on {node} crashed ({crash})"
+    if _has_check(node, facts):
+        return Words(text, ("The job moves if its health check now fails.",))
     return Words(text, ("A health check would fail over in this case. Run: zraft job restart",))
+
+
+def _has_check(node: NodeId, facts: Facts) -> bool:
+    outage = facts.nodes.known[node].outage
+    return outage is not None and outage.has_check
 
 
 def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:

@@ -39,3 +39,8 @@ def are(names: Iterable[str]) -> str:
     """Return ``n1 is`` or ``n1 and n2 are``."""
     subjects = [*names]
     return f"{listed(subjects)} {'is' if len(subjects) == 1 else 'are'}"
+
+
+def first_sentence(text: str) -> str:
+    """Return the first sentence of one of zraft's own texts, without its full stop."""
+    return text.partition(". ")[0].removesuffix(".")

@@ -20,10 +20,11 @@ from zraft.system.descriptors import Bell
 from zraft.text import iso, one_line
 from zraft.wire import events
 from zraft.wire.comparison import Difference
-from zraft.wire.event_reading import data_as
+from zraft.wire.event_reading import data_as, decoded
 from zraft.wire.event_types import DifferenceEvent, HookEvent, HookState, LogEvent, data_of
 from zraft.wire.events import EARLIER_OUTPUT, EarlierOutput, Event
 from zraft.wire.requests import NO_EVENT_FILE, EventsPage, Outcome, PastEvents, Reply
+from zraft.wire.run_record import RunRecord
 
 QUEUE_MAX = 10_000
 """Events and queries that may wait for the thread. Further events are lost, and further queries refused."""
@@ -38,12 +39,17 @@ SCAN_BYTES_MAX = 256 << 10
 LINE_BYTES_MAX = 32 << 10
 """The longest line that is recorded. Several such lines fit into `SCAN_BYTES_MAX`."""
 HOOKS_BYTES = 64 << 10
-"""The size of a file in the rings of hook runs and of differences. Two are kept, of about 300 runs each."""
-_RINGS = {"heartbeat": ("heartbeats",), "hook": ("events", "hooks"), "difference": ("events", "differences")}
+"""The size of a file in the rings of runs and of differences. Two are kept, of about 300 runs each."""
+_RINGS = {
+    "heartbeat": ("heartbeats",),
+    "hook": ("events", "hooks"),
+    "run": ("events", "runs"),
+    "difference": ("events", "differences"),
+}
 """The rings (sets of rotating files) that get each kind of event.
 
-Hook runs, and differences from the state of other nodes, also go to rings of their own, which the next process reads.
-These rings are small, and keep such events for longer.
+Runs of hooks and of the job, and differences from the state of other nodes, also go to rings of their own, which the
+next process reads. These rings are small, and keep such events for longer.
 """
 _DEFAULT_RINGS = ("events",)
 """The rings for the kinds of events that `_RINGS` does not list."""
@@ -103,6 +109,7 @@ class EventFile:
             "events": Ring(fs, "events"),
             "heartbeats": Ring(fs, "heartbeats"),
             "hooks": Ring(fs, "hooks", file_bytes=HOOKS_BYTES, files_max=2),
+            "runs": Ring(fs, "runs", file_bytes=HOOKS_BYTES, files_max=2),
             "differences": Ring(fs, "differences", file_bytes=HOOKS_BYTES, files_max=2),
         }
         self._queue: SimpleQueue[Event | _Query | None] = SimpleQueue()
@@ -125,6 +132,8 @@ class EventFile:
         """When the next sync is due; None if everything is synced."""
         self.hooks = self._journal("hooks")
         """The latest hook runs recorded by earlier processes of this node, oldest first."""
+        self.runs = [body for _, body in decoded(self._journal("runs")) if isinstance(body, RunRecord)]
+        """The same for the runs of the job."""
         self.differences = _current_differences(self._journal("differences"))
         """How this node differed from others when its last process ended."""
         self._bell = Bell()

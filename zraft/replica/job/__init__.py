@@ -7,6 +7,7 @@
 * `last_holder` tracks whether the previous lease holder's service is down, and `power_off` runs the power-off hook.
   `stop_memory` keeps that knowledge across restarts, and `removals` keeps that node a member meanwhile.
 * `stop_proof` decides when ``zraft job stop`` is complete.
+* `run_recorder` describes the runs of the job on this node, and `witness` writes down those of any node.
 * `status` reports the lease holder, what a leader waits for, and warnings.
 
 The numbered steps that these modules cite are those of the proof in `zraft.hooks.deciding.guarantee`.

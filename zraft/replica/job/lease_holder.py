@@ -38,6 +38,7 @@ from zraft.replica.job.power_off import PowerOff
 from zraft.replica.job.stop_memory import StopMemory
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.power_off import HolderState, PowerOffView
+from zraft.wire.run_record import RunRecord
 from zraft.wire.script_exit import ExitReason
 from zraft.wire.script_lease import SECRET_BYTES, Claim, Finishing, Notice, StopCause
 
@@ -110,10 +111,6 @@ class LeaseHolder:
         """Proof that an unbounded lease of an earlier process has ended; valid once this process has cleaned up."""
         self._guard_unbounded = False
         """Whether the guard was told that the lease has no deadline, because hooks are paused."""
-        self.paused_term = 0
-        """The term of the lease before the one that this node has requested last, if that was unbounded."""
-        self.has_holder_answered = False
-        """Whether the holder of that earlier lease was heard after its term."""
         self._bounded_at = -1
         """`LeaseState.changes` when this node proposed an entry that gives the lease a deadline again."""
         self._removed_holder = _NEVER
@@ -140,14 +137,15 @@ class LeaseHolder:
             # since.
             self.elected = _Since(raft.term, self._clock.now_ms())
 
-    def reported(self, report: GuardReport) -> HookEvent | None:
-        """Handle a report of the guard; return the event that it describes, if any."""
+    def reported(self, report: GuardReport, runs: tuple[RunRecord, ...] = ()) -> HookEvent | None:
+        """Handle a report of the guard; return the event that it describes, if any. A notice carries the `runs`."""
         if self._is_end_of_lease(report) and self._scheduler.life.lease_term == self._raft.term:
             # A leader without the lease steps down, so that the next leader can have both. It never gets the lease of
             # this term back.
             self._raft.step_down("quorum_lost", self._clock.now_ms())
         if isinstance(report, Released):
-            self.notices.spread(Notice(report.term, bytes.fromhex(report.secret)))
+            wall_ms = self._clock.wall_ms() if runs else 0
+            self.notices.spread(Notice(report.term, bytes.fromhex(report.secret), runs=runs, wall_ms=wall_ms))
             return None
         event = self._scheduler.reported(report, self._clock.now_ms())
         if event and event.event == "power_off":
@@ -396,20 +394,8 @@ class LeaseHolder:
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
             return
         self._claim = claim
-        self._note_earlier_lease()
         self.power_off.lease_requested(now)
         self.has_called_core = True
-
-    def _note_earlier_lease(self) -> None:
-        """Keep what the job's history needs to know of the lease that the requested one replaces."""
-        held = self._machines.lease_state.held
-        self.paused_term = 0
-        self.has_holder_answered = False
-        if held is not None and held.unbounded:
-            term = self.paused_term = held.lease.term
-            self.has_holder_answered = (
-                self.notices.shown == term or self.last_holder.contact(held.lease.node).term > term
-            )
 
     def _release_unused_claim(self) -> None:
         """Publish the secret of a requested lease that this node can no longer use: no job has run under it."""

@@ -118,7 +118,7 @@ class LeaseNotices:
             del self._pending[source]
             proved = shows(notice, held.lease)  # Which of the two secrets the notice has, if any.
             if proved and notice.term > self.shown:
-                self._proof = notice
+                self._proof = Notice(notice.term, notice.secret, notice.order)
                 self._memory.note_down(held.lease, self._clock.now_ms(), notice.secret)
                 self.remind()
             if proved == "died":

@@ -31,7 +31,7 @@ class Ending(StrEnum):
     RESUMED = "resumed"
     """The job has moved at the end of a pause, in which its node had lost leadership."""
     RECYCLED = "recycled"
-    """The service has exited with 0, to be started again."""
+    """The service has exited with 0, and was not started again at once."""
     SHUTDOWN = "shutdown"
     UNKNOWN = "unknown"
 
