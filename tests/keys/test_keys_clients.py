@@ -45,6 +45,17 @@ def test_store_and_dict_work_under_a_prefix(cluster: KeyedCluster) -> None:
     assert cluster.admin.kv.get("apq") is None
 
 
+def test_attempts_of_once_are_recorded_and_listed_under_a_prefix(cluster: KeyedCluster) -> None:
+    with cluster.admin.once("daily"), client_of(cluster.file("write", b"day/")) as client:
+        with pytest.raises(KeyError), client.once("day/1"):
+            raise KeyError
+        with client.once("day/2"):
+            words = ("once", "--list", "--config", str(cluster.file("read", b"day/")))
+            shown = json.loads(cluster.run(*words, "day/", "--json").stdout)
+    assert [(each["name"], each["result"]) for each in shown] == [("day/1", "failed"), ("day/2", "running")]
+    assert "zraft once --list PREFIX" in cluster.run(*words, code=AccessDenied.exit_code).stderr
+
+
 def test_locks_and_elections_work_under_a_prefix_and_write_nothing_outside(cluster: KeyedCluster) -> None:
     before = cluster.admin.kv.revision()
     with (

@@ -54,6 +54,7 @@ def store_rows(prefix: bytes, readers: set[str], writers: set[str]) -> list[Row]
     steps = (kv.Range(prefix, end), kv.Write(key), kv.Remove(prefix, end))
     return [
         *(Row(readers, query, "kv") for query in (kv.Get(key), kv.List(prefix), kv.Range(prefix, end))),
+        Row(readers, kv.Range(kv.once_key(prefix), kv.end_of_prefix(kv.once_key(prefix))), "kv"),
         Row(readers, kv.Watch(1, [(b"in/", b"in/a"), (key, end)]), kv.CHANGES),
         *(command(writers, each) for each in (kv.Put(key, b""), kv.Delete(key), kv.CompareAndSet(key, None, b""))),
         command(writers, kv.Transaction([condition], [], [])),
@@ -107,6 +108,7 @@ ROWS = [
     *store_rows(b"in/", READ_INSIDE, WRITE_INSIDE),
     *store_rows(b"out/", READ, WRITE),
     Row(READ, kv.List(b""), "kv"),
+    Row(READ, kv.Range(kv.once_key(b"in/"), kv.once_key(b"out/")), "kv"),
     Row(READ, kv.Range(b"in/", b""), "kv"),
     Row(READ, kv.Range(b"in/", b"in1", count_only=True), "kv"),
     Row(READ_INSIDE, kv.REVISION, "kv"),

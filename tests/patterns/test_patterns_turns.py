@@ -73,6 +73,15 @@ def test_once_of_the_shell_shares_its_record(zraft_client):
     assert "--keep" in zraft("once", "b", "--keep", "-1", "--", "true", code=2)
 
 
+def test_shell_lists_its_attempts(zraft_client):
+    zraft("once", "a/1", "--", "sh", "-c", "kill -TERM $$", code=143)
+    zraft("once", "a/1", "--", "sh", "-c", "exit 37", code=37)
+    inside = json.loads(zraft("once", "b", "--", sys.executable, "-m", "zraft", "once", "--list", "b", "--json"))
+    assert [(each["name"], each["result"], each["attempts"]) for each in inside] == [("b", "running", 1)]
+    _, failed, succeeded = zraft("once", "--list").splitlines()
+    assert failed.endswith("failed (exit code 37), 2 attempts") and succeeded.endswith(" s     succeeded")
+
+
 def test_slots_are_given_in_order_and_the_lowest_free_one_first(zraft_client):
     holders = [zraft_client.semaphore("s", 3) for _ in range(5)]
     assert [each.acquire(False) for each in holders[:4]] == [True, True, True, False]

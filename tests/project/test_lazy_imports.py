@@ -62,6 +62,7 @@ SAFE = {
     "cli.gateway": {"gateway.waiting_room": AT_START},
     "cli.main": {"cli": AT_START},
     "cli.node_process": {"node.identical": AT_START},
+    "cli.once": {"cli.once_list": OTHER_PROCESS},
     "client.asynchronous": {"client.async_parts": ON_REQUEST, "machines.replicated": ON_REQUEST},
     "client.client": dict.fromkeys(
         (

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli import flock
-from zraft.cli.common.locked_run import LOST, Grace, Ttl, Wait, guarded, released, say_not_free
+from zraft.cli.common.locked_run import LOST, Grace, Ttl, Wait, Waiting, guarded, released, say_not_free
 from zraft.cli.common.options import ConfigFile
 from zraft.cli.common.streams import say
 from zraft.cli.common.target import client_config
@@ -50,8 +50,8 @@ def lock(
     It takes the usual options of flock, and a command without --: zraft lock -n /var/lock/job CMD
 
     Exit codes: that of CMD, or 128 and the number of the signal that ended it; 124 the lock was lost, or not free in
-    time; 125 zraft failed; 126 CMD cannot be run; 127 CMD does not exist; 2 a mistake in these options or the
-    configuration. With -n or -w, a lock that is not free gives 1 and no error message.
+    time; 125 zraft failed, or the cluster had no quorum; 126 CMD cannot be run; 127 CMD does not exist; 2 a mistake in
+    these options or the configuration. With -n or -w, a lock that is not free gives 1 and no error message.
     """
     if not name:
         raise ConfigError("NAME: is empty; name what the lock is for")
@@ -66,7 +66,8 @@ def lock(
         released(guard.client.lock(name, ttl)) as named_lock,
     ):
         began = time.monotonic()
-        if not guard.wait(name, named_lock, min(waits, default=None)):
+        waiting = Waiting(guard.client, named_lock, min(waits, default=None), timeout if wait is None else wait)
+        if guard.wait(name, waiting, waiting.acquire) is None:
             if conflict_code is None or verbose:
                 say_not_free(named_lock)
             raise typer.Exit(LOST if conflict_code is None else conflict_code)

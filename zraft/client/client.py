@@ -268,7 +268,7 @@ class Client:
         The others wait meanwhile, and get False once the work has succeeded. If the block raises, or its program dies,
         the next waiter gets True. A success is forgotten after `keep_s`; by default never. The block ends with
         `LockLost` if its lock was lost. With ``blocking=False``, the others get False at once. ``sys.exit(0)`` in the
-        block is a success, unless a signal handler calls it.
+        block is a success, unless a signal handler calls it. ``zraft once --list`` shows the last attempt.
 
         Use it as ``with client.once(name) as first``. The `Once` object has `token` and `lost`, as a lock does.
         """

@@ -56,6 +56,9 @@ _KIND_SHOWN_MAX = 20
 SINGLETON = "singleton"
 SEMAPHORE = "semaphore"
 ONCE = "once"
+ATTEMPT_SUFFIX = b"%last"
+"""No `once_key` ends in this, since it escapes each percent sign."""
+WallMs = Annotated[int, msgspec.Meta(ge=0, le=1 << 46)]
 
 
 class Contender(NamedTuple):
@@ -105,7 +108,7 @@ class Note(msgspec.Struct, omit_defaults=True):
     host: str
     pid: Annotated[int, msgspec.Meta(ge=1)]
     kind: str = ""
-    since_ms: Annotated[int, msgspec.Meta(ge=0, le=1 << 46)] | None = None
+    since_ms: WallMs | None = None
     slots: int = 0
     slot: int | None = None
     token: int = 0
@@ -120,9 +123,17 @@ class Note(msgspec.Struct, omit_defaults=True):
 
 def own_note(kind: str = "", **fields: Any) -> bytes:
     """Return the encoded `Note` that identifies this process as a holder or waiter, with any further `fields`."""
-    host = os.fsencode(os.uname().nodename).decode("utf-8", "replace")
-    since_ms = time.clock_gettime_ns(time.CLOCK_REALTIME) // 1_000_000 if kind else None  # freezegun leaves this clock.
-    return msgspec.json.encode(Note(host, os.getpid(), kind, since_ms, **fields))
+    return msgspec.json.encode(Note(host_name(), os.getpid(), kind, wall_ms() if kind else None, **fields))
+
+
+def host_name() -> str:
+    """Return the name of this host, as text that JSON can hold."""
+    return os.fsencode(os.uname().nodename).decode("utf-8", "replace")
+
+
+def wall_ms() -> int:
+    """Return the milliseconds since 1970, from a clock that freezegun leaves alone."""
+    return time.clock_gettime_ns(time.CLOCK_REALTIME) // 1_000_000
 
 
 def with_note(joining: Nested, limits: Limits | None, *, is_lock: bool) -> Nested:
@@ -175,8 +186,18 @@ def is_lock_key(key: bytes, lease: int) -> bool:
     return bool(lease and (_name_of(key, lease) or key == _NOTE_KEY % lease))
 
 
+def attempt_key(name: bytes) -> bytes:
+    """Return the key that records the last attempt of a `Once`; see `patterns.attempts`."""
+    return commands.once_key(name) + ATTEMPT_SUFFIX
+
+
+def is_attempt_key(key: bytes) -> bool:
+    """Return whether a key is the `attempt_key` of some name."""
+    return key.endswith(ATTEMPT_SUFFIX) and commands.once_name(key.removesuffix(ATTEMPT_SUFFIX)) is not None
+
+
 def is_coordination_entry(entry: KeyValue) -> bool:
-    """Return whether an entry stands for a holder or a waiter, or records the success of a `Once`."""
+    """Return whether an entry stands for a holder or a waiter, or is a record of a `Once`."""
     if entry.key.startswith(_ONCE_PREFIX) and b"/" not in entry.key:
         return True
     return is_lock_key(entry.key, entry.lease) if entry.lease else is_closed_singleton(entry)

@@ -28,7 +28,7 @@ from zraft.cli.common.streams import say
 from zraft.cli.common.width import fit
 from zraft.client.client import Client
 from zraft.client.leases import lock_log
-from zraft.client.locks import Lock
+from zraft.client.locks import Lock, Waiter
 from zraft.client.patterns.lock_times import LockTimes, checked_times
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
@@ -48,6 +48,8 @@ FORWARDED = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signa
 """Signals that the command gets."""
 QUIET_S = 2.0
 """How long a command on a terminal waits for a lock before it names the lock holder."""
+AGAIN_S = 0.1
+"""The pause between two tries during an outage, so that a call that fails at once cannot spin."""
 _HOST_SHOWN_MAX = 64
 Ttl = Annotated[
     float,
@@ -61,7 +63,10 @@ Ttl = Annotated[
 Wait = Annotated[
     float | None,
     typer.Option(
-        "--wait", metavar="SECONDS", parser=durations.seconds(least=0), help="Give up after waiting this long."
+        "--wait",
+        metavar="SECONDS",
+        parser=durations.seconds(least=0),
+        help="Wait this long for the lock, and for a quorum.",
     ),
 ]
 Grace = Annotated[
@@ -77,6 +82,46 @@ def say_not_free(lock: Lock) -> None:
     say(f"not free in time: key {printable(lock.behind)} comes first; --wait gives it longer")
 
 
+class Waiting:
+    """A wait for a lock. It lasts `lock_s` behind other holders, and `quorum_s` while the cluster does not serve.
+
+    Both times count from now. Without `lock_s`, there is no limit. Without `quorum_s`, only a waiter that has been in
+    the queue outlasts an outage. Each call keeps the client's full timeout, however little time is left.
+    """
+
+    def __init__(self, client: Client, lock: Lock, lock_s: float | None, quorum_s: float | None) -> None:
+        now = time.monotonic()
+        self._client = client
+        self._lock = lock
+        self._lock_until = inf if lock_s is None else now + lock_s
+        self._quorum_until = now + (quorum_s or 0.0)
+        self._given_up = threading.Event()
+
+    def outlast_outages[Outcome](self, step: Callable[[], Outcome]) -> Outcome:
+        """Return the result of `step`; repeat it after an outage, while time is left."""
+        while True:
+            try:
+                return step()
+            except ClusterReplaced:
+                raise
+            except Unavailable, OutcomeUnknown, SessionExpired:
+                until = max(self._quorum_until, self._lock_until if self._lock.has_joined else -inf)
+                if time.monotonic() >= until or self._given_up.wait(AGAIN_S):
+                    raise
+
+    def acquire(self) -> Waiter | None:
+        """Wait in the lock's queue; return the holder, or None if the lock was not free in time."""
+        if time.monotonic() < self._quorum_until:
+            # A lease counts from its request. One that had waited for the quorum could be too old for the guard.
+            self._client.kv.revision()
+        left_s = None if self._lock_until == inf else max(0.0, self._lock_until - time.monotonic())
+        return self._lock.join(b"", left_s, self._given_up)
+
+    def give_up(self) -> None:
+        """End the wait, from another thread."""
+        self._lock.give_up(self._given_up)
+
+
 class Guard(NamedTuple):
     """A command with its started guard, and the client and signals that are needed to run it under a lock."""
 
@@ -86,9 +131,9 @@ class Guard(NamedTuple):
     times: LockTimes
     signals: SignalQueue
 
-    def wait(self, name: str, lock: Lock, wait_s: float | None) -> bool:
-        """Wait for the lock, for at most `wait_s`; return whether it was acquired."""
-        return _wait(lock, wait_s, self.signals, partial(_waiting_text, self.client, os.fsencode(name)))
+    def wait[Outcome](self, name: str, waiting: Waiting, step: Callable[[], Outcome]) -> Outcome:
+        """Return the result of `step`, which acquires the lock through `waiting`. A signal ends this program."""
+        return _wait(waiting, step, self.signals, partial(_waiting_text, self.client, os.fsencode(name)))
 
     def run(self, lock: Lock, leftovers: Leftovers) -> int:
         """Run the command while the lock is held; return the exit code.
@@ -130,19 +175,20 @@ def _not_runnable(program: str) -> int:
     return NOT_RUNNABLE if exists else NOT_FOUND
 
 
-def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue, describe: Callable[[], str]) -> bool:
-    """Return whether the lock was acquired in time. A thread waits for it, so that a signal can end this program."""
-    given_up = threading.Event()
+def _wait[Outcome](
+    waiting: Waiting, step: Callable[[], Outcome], signals: SignalQueue, describe: Callable[[], str]
+) -> Outcome:
+    """Return the result of `step`. A thread waits for it, so that a signal can end this program."""
     main_thread = threading.get_ident()
     with _notices(describe) as notices, ThreadPoolExecutor(1, "zraft-lock") as thread:
-        joining = thread.submit(_join, lock, wait_s, given_up)
+        joining = thread.submit(waiting.outlast_outages, step)
         joining.add_done_callback(lambda _: signal.pthread_kill(main_thread, signal.SIGCHLD))
         while not joining.done():
             if not notices.empty():
                 say(notices.get())
             received = signals.take()
             if received is not None and received.number != signal.SIGCHLD:
-                lock.give_up(given_up)
+                waiting.give_up()
                 raise typer.Exit(128 + received.number)
     return joining.result()
 
@@ -180,21 +226,6 @@ def _waiting_text(client: Client, name: bytes) -> str:
     if holder is None or holder.host is None:
         return f"{waiting}; see zraft locks"
     return f"{waiting}, held by {fit(one_line(holder.host), _HOST_SHOWN_MAX)}, pid {holder.pid}"
-
-
-def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:
-    """Wait in the lock's queue; return whether the lock was acquired in time. Queue again after an outage."""
-    until = inf if wait_s is None else time.monotonic() + wait_s
-    while True:
-        try:
-            # The lock gets no value. The timeout is the time that is left, or None for no limit.
-            return lock.join(b"", None if until == inf else max(0.0, until - time.monotonic()), given_up) is not None
-        except ClusterReplaced:
-            raise
-        except Unavailable, OutcomeUnknown, SessionExpired:
-            # Only a waiter that has been in the queue before outlasts an outage.
-            if not lock.has_joined or time.monotonic() >= until or given_up.is_set():
-                raise
 
 
 @contextmanager

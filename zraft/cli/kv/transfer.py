@@ -15,6 +15,7 @@ from zraft.cli.common import streams
 from zraft.cli.kv import formats
 from zraft.cli.kv.formats import Contents, Format, TtlKeys
 from zraft.client.client import Client
+from zraft.client.lock_holders import is_attempt_key
 from zraft.client.transactions import Put, end_of_prefix
 from zraft.config.schema import Limits
 from zraft.errors import (
@@ -109,7 +110,10 @@ def keys_text(count: int) -> str:
 
 
 def export(client: Client, prefix: bytes, revision: int | None) -> None:
-    """Print all entries whose keys begin with `prefix`, as they were at `revision`, or are now."""
+    """Print all entries whose keys begin with `prefix`, as they were at `revision`, or are now.
+
+    The records of the attempts of `once` are left out, since they describe this cluster's past.
+    """
     # Revision 0 means now. All later pages are read at the revision of the first, which also has the total count.
     query = Range(prefix, end_of_prefix(prefix), revision or 0, PAGE_KEYS)
     first = client.kv.read(query)
@@ -119,8 +123,9 @@ def export(client: Client, prefix: bytes, revision: int | None) -> None:
     def entries() -> Iterator[KeyValue]:
         page = first
         while True:
-            yield from page.entries
-            progress.add(len(page.entries))
+            kept = [entry for entry in page.entries if not is_attempt_key(entry.key)]
+            yield from kept
+            progress.add(len(kept))
             if page.next is None:
                 return
             page = client.kv.read(msgspec.structs.replace(query, key=page.next))
@@ -151,7 +156,8 @@ def import_file(
     assert limits is not None, "a client with a configuration knows the limits"
     contents = _read(path, limits, named)
     leased = set() if with_leased else contents.leased
-    ttls_ms = {key: ttl_ms for key, ttl_ms in contents.ttls_ms.items() if key not in leased}
+    attempts = set(filter(is_attempt_key, contents.values))  # Files of other commands than the export have them.
+    ttls_ms = {key: ttl_ms for key, ttl_ms in contents.ttls_ms.items() if key not in leased and key not in attempts}
     unknown = sum(ttl_ms is None and key not in contents.leased for key, ttl_ms in ttls_ms.items())
     if unknown and ttl_keys is None:
         raise ConfigError(
@@ -159,7 +165,7 @@ def import_file(
             " or add --ttl-keys keep to store such keys for good, or --ttl-keys skip to leave them out"
         )
     skipped = {key for key, ttl_ms in ttls_ms.items() if ttl_keys is TtlKeys.SKIP or ttl_ms == 0}
-    left_out = leased | skipped
+    left_out = leased | attempts | skipped
     writes = [
         _Write(key, value, ttls_ms.get(key) or 0) for key, value in contents.values.items() if key not in left_out
     ]
@@ -172,6 +178,8 @@ def import_file(
     _write(client, writes)
     if leased:
         streams.say(f"note: left out {keys_text(len(leased))} with a lease; --leased imports them, to stay for good")
+    if attempts:
+        streams.say(f"note: left out {keys_text(len(attempts))} with the last attempt of a once")
     if skipped:
         which = "with a TTL" if ttl_keys is TtlKeys.SKIP else "whose TTL had ended"
         streams.say(f"note: left out {keys_text(len(skipped))} {which}")

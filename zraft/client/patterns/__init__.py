@@ -9,8 +9,9 @@
 * `exits` closes it when the program ends.
 * `deadlocks` and `servers` detect common mistakes: waiting for one's own singleton, and the wrong process of a server.
 
-`once` has work succeed a single time. `semaphore` admits several holders at a time, and `owners` knows which thread or
-task has which slot. These two and the plain lock share the handling of ``with`` statements:
+`once` has work succeed a single time. `attempts` records its last attempt, and `attempt_list` reads those records.
+`semaphore` admits several holders at a time, and `owners` knows which thread or task has which slot. Once, semaphore
+and the plain lock share the handling of ``with`` statements:
 
 * `blocks` matches the end of each block to its beginning.
 * `call_sites` finds where a block was entered or left.

@@ -20,8 +20,9 @@ from zraft.client.calls.awaiting import awaited, call, perform
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import described
 from zraft.client.locks import Lock
+from zraft.client.patterns.attempts import failure_of
 from zraft.client.patterns.call_sites import CallSite
-from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site, is_failure
+from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site
 from zraft.client.patterns.lock_times import LockTimes
 from zraft.client.patterns.once import Once
 from zraft.client.patterns.other_work import leaving
@@ -365,7 +366,7 @@ class AsyncOnce(_Holder, AsyncBlockManager):
         return cast(bool, await perform(self._part._caller, self._part._begin_block(entry_site(self))))
 
     async def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
-        await perform(self._part._caller, self._part._end_block(site, has_failed=is_failure(error)))
+        await perform(self._part._caller, self._part._end_block(site, failure_of(error)))
 
 
 class AsyncSlot(_Holder):

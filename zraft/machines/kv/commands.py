@@ -602,6 +602,12 @@ def once_key(name: bytes) -> bytes:
     return b"zraft.once." + name.replace(b"%", b"%25").replace(b"/", b"%2F")
 
 
+def once_name(key: bytes) -> bytes | None:
+    """Return the name whose `once_key` is `key`; None if there is none."""
+    name = key.removeprefix(once_key(b"")).replace(b"%2F", b"/").replace(b"%25", b"%")
+    return name if name and once_key(name) == key else None
+
+
 def end_of_prefix(prefix: bytes) -> bytes:
     """Return the first key after all that begin with `prefix`; empty if there is no such key."""
     kept = prefix.rstrip(b"\xff")

@@ -9,8 +9,9 @@ commands of its batch. All branches of a transaction are checked, whichever woul
 
 A sender without a prefix may use every lease, since it could remove the entries of each anyway.
 
-The key that records the success of a client's `once` call lies outside all prefixes. A sender may use that key if the
-name of the `once` lies under its prefix.
+The keys that record the success and the last attempt of a client's `once` call lie outside all prefixes. A sender may
+use those keys if the name of the `once` lies under its prefix. Only a query may cover a range of them, since the nodes
+of all versions must agree on each command.
 """
 
 from collections.abc import Mapping
@@ -97,7 +98,8 @@ def _check_within(asked: Command | Query, bounds: Bounds, leases: Mapping[int, L
         case List():
             check_range(bounds, asked.prefix, commands.end_of_prefix(asked.prefix))
         case Range():
-            check_range(bounds, asked.key, asked.end)
+            if not any(commands.lies_under(commands.once_key(each), asked.key, asked.end) for each in bounds.prefixes):
+                check_range(bounds, asked.key, asked.end)
         case Transaction():
             yield from _check_transaction(asked, bounds, leases)
         case Revoke() if asked.lease in leases:
