@@ -17,6 +17,7 @@ from tests.patterns.programs import RECIPES, get, works_in_one_process_and_moves
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.manual import ROOT
 from tests.support.ports import free_port
+from zraft.client.patterns.attempt_list import last_attempts
 
 processes = pytest.mark.processes
 
@@ -87,7 +88,7 @@ def test_cron_line_runs_once_a_day(programs, zraft_client):
     line = line.replace("\\%", "%").replace("/usr/local/bin/zraft", f"{sys.executable} -m zraft")
     hosts = [programs.start("sh", "-c", line.replace("/usr/local/bin/report", "echo report")) for _ in "abc"]
     assert [each.wait(PATIENCE_S) for each in hosts] == [0] * 3
-    assert programs.output == "report\n" * len(zraft_client.kv.list("zraft.once.report%2F2")) != ""
+    assert programs.output == "report\n" * len(last_attempts(zraft_client, b"report/2")) != ""
 
 
 @processes
