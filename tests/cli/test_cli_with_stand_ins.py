@@ -9,9 +9,10 @@ from unittest.mock import MagicMock
 import pytest
 from msgspec.structs import replace
 
+from tests.job.history_events import run
 from tests.support.statuses import status
 from zraft import config
-from zraft.admin.job.history import JobRun, PowerOff, PowerOffResult
+from zraft.admin.job.power_offs import PowerOff, PowerOffResult
 from zraft.cli import commands, hooks, key, lease, log, machine, member, service, verify
 from zraft.cli import config as config_command
 from zraft.cli.catalog import records
@@ -96,10 +97,10 @@ def test_settings_name_their_nodes_only_if_they_differ():
 
 
 def test_run_has_optional_json_keys_only_if_they_apply():
-    plain = JobRun("n1", 1, 0)
-    full = plain._replace(cut_short=True, grace_expired=True, power_off=PowerOff("n1", PowerOffResult.UNFINISHED))
-    assert [*history._keys(plain, 1)][-1] == "estimated"
-    assert [*history._keys(full, 1)][-4:] == ["estimated", "cut_short", "grace_expired", "power_off"]
+    plain = run("n1", 1)
+    full = run("n1", 1, cut_short=True, grace_expired=True, power_off=PowerOff("n1", PowerOffResult.UNFINISHED))
+    assert [*history._keys(plain)][-1] == "estimated"
+    assert [*history._keys(full)][-4:] == ["estimated", "cut_short", "grace_expired", "power_off"]
 
 
 def test_member_has_a_note_for_each_oddity():

@@ -66,23 +66,23 @@ def test_webhook_hears_of_each_loss_and_of_the_recovery(cluster, webhook):
 
         webhook.heard[200].clear()
         cluster.kill(first)
-        second = webhook.hears(r"OK  The job runs on (\w+)")[1]
+        second = webhook.hears(r"OK  The job (?:runs on|is back on|moved from \w+ to) (\w+)")[1]
         assert len(webhook.heard[200]) <= 2
-        assert f"{first} died" in " ".join(webhook.heard[200])
+        assert f"({first} died or was killed); down for" in " ".join(webhook.heard[200])
 
         pid = cluster.reports()[second]["script_pid"]
         standby = min({"n1", "n2", "n3"} - {second})
         webhook.code = 503
         cluster.control("stop", standby)
-        webhook.hears(f"DEGRADED .*{standby} is stopped")
+        webhook.hears(f"DEGRADED .*{standby} is down")
         assert cluster.reports()[second]["script_pid"] == pid and alive(pid)
         webhook.code = 200
-        webhook.hears(f"DEGRADED  The job runs on {second}.*{standby} is stopped")
+        webhook.hears(f"DEGRADED  The job runs on {second}.*{standby} is down")
 
         cluster.control("down")
         webhook.hears("NO LEADER .*No node answers")
         cluster.run(*up)
-        webhook.hears("OK  The job runs on")
+        webhook.hears(r"OK  The job .* shut down\); down for")
         watcher.send_signal(signal.SIGTERM)
         assert watcher.wait() == 0
 

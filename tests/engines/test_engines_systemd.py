@@ -316,14 +316,14 @@ def test_systemd_watcher_reports_a_failover_and_its_host_is_removed_as_written(b
     if booted.leader() != "a":
         booted.run("a", "zraft leader --transfer a")
     booted.run("c", NEW_WATCHER.format(chat=shlex.quote(CHAT), script=shlex.quote(script), unit=shlex.quote(unit)))
-    booted.box.until("tail -n 1 /shared/out/chat", "OK  The job runs on a.")
+    booted.box.until("tail -n 1 /shared/out/chat | grep -E '(on|to) a[. ]'", "OK  The job")
     booted.box.run(f"kill -KILL {booted.first_process('a')}")
     booted.running["a"].wait(WAIT_S)
-    booted.box.until("grep 'DEGRADED  The job runs on [bc]' /shared/out/chat", "host lost: a stopped answering")
+    booted.box.until("grep 'DEGRADED  The job moved from a to [bc]' /shared/out/chat", "(host lost); down for at most")
     booted.boot("a")
     if booted.leader() != "c":
         booted.run("a", "zraft leader --transfer c")
-    booted.box.until("tail -n 1 /shared/out/chat", "OK  The job runs on c.")
+    booted.box.until("tail -n 1 /shared/out/chat | grep -E '(on|to) c[. ]'", "OK  The job")
 
     section = PAGE_OF["hosts"].read_text().split("## Remove zraft from a host")[1].split("\n## ")[0]
     for line in re.findall(r"`(zraft member .*?)`", section):

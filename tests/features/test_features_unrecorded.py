@@ -16,6 +16,7 @@ from zraft.admin.observe.findings import Level
 from zraft.admin.observe.verdict import judge
 from zraft.cli.job.history import _about_event_files
 from zraft.raft.types import Endpoints
+from zraft.wire.event_reading import decoded
 from zraft.wire.events import Event
 from zraft.wire.requests import NO_EVENT_FILE, Status
 
@@ -51,7 +52,7 @@ def test_history_names_the_newest_hole_of_a_node() -> None:
     events = [
         Event(1, "c", "n1", "0", 1, 0, 1, None, kind, whole(kind, {"message": text})) for text, kind in kinds.items()
     ]
-    assert _about_holes(events) == ["runs may be missing: on n1, new (1 more: zraft events)"]
+    assert [*_about_holes(decoded(events))] == ["runs may be missing: on n1, new (1 more: zraft events)"]
 
 
 def test_idle_text_log_recovers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,8 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.job.history_events import runs_of
 from tests.replica.finishing_situations import draining, exited, later, stopping, with_stop_grace, without_successor
-from zraft.admin.job.history import job_runs, why_ended
+from zraft.admin.job.run_words import why_ended
 from zraft.admin.observe.findings import Level
 from zraft.admin.observe.verdict import judge
 from zraft.cli.job import status
@@ -28,7 +29,7 @@ def watching(service):
 
 
 def endings(service):
-    return [why_ended(run, with_output=False) for run in job_runs(service["n1"].events) if run.node == "n1"]
+    return [why_ended(run) for run in runs_of(service["n1"].events) if run.node == "n1"]
 
 
 def test_sentence_tolerates_an_unknown_cause():

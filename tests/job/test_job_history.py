@@ -1,45 +1,143 @@
-"""The runs of the job, and why they have ended, from events alone."""
+"""The runs of the job, from the copies of their records, and from the event files of 0.22."""
 
 import pytest
+from msgspec.structs import replace
 
-from tests.job.history_events import DONE, START, event, script
-from zraft.admin.job.history import Ending, _about_lost_records, job_runs, last_move, why_ended
-from zraft.wire.event_types import (
-    HookEvent,
-)
+from tests.job.history_events import DONE, START, event, run, runs_of, script
+from tests.replica import job_situations as situations
+from zraft.admin.job.history import folded, last_move
+from zraft.admin.job.run_words import downtime, why_ended
+from zraft.cli.job.history import _keys, table
+from zraft.wire.endings import Ending
+from zraft.wire.event_types import HookEvent
 from zraft.wire.events import Publisher
-from zraft.wire.job_stop import StopView
 
 FAILED_CHECK = {"check_failure": "exit code 22", "check_output": "HTTP 503"}
-
-
-def takeover(cause="transfer"):
-    return [event("b", 20, "candidacy", 2, outcome="won", cause=cause), script(25, "started", "b", 2)]
-
-
-def transfer(why, **data):
-    return event("a", 20, "transfer", done=True, target="b", why=why, **data)
-
-
 KILLED = script(21, "killed", reason="end", exit_code=0)
-FOLLOWS = event("b", 1, "role", role="follower", leader="a")
+
+
+def copy(writer, node, term, start, end, /, **data):
+    """Return what a node has written of a run; times are in seconds."""
+    times = {"started_ms": start * 1_000, "ready_ms": start * 1_000, "until_ms": end * 1_000}
+    return event(writer, end, "run", term, node=node, seq=1, **times | data)
+
+
+def rows(events, statuses=None):
+    """Return the table without the times of the starts."""
+    return [
+        " | ".join((node, *rest)) for node, _, *rest in (each.cells for each in table(runs_of(events, statuses))[1])
+    ]
+
+
+LOST = copy("b", "a", 1, 10, 76, skew_ms=0)
+NEXT = copy("b", "b", 2, 108, 110)
+
+
+def test_run_counts_only_as_long_as_someone_saw_it():
+    assert rows([copy("a", "a", 1, 10, 11), LOST, NEXT])[0] == "a | >66 s | <32 s | host lost"
+    keys = _keys(runs_of([LOST, NEXT])[0])
+    assert (keys["ended"], keys["gap_ms"], keys["estimated"]) == ("1970-01-01T00:01:16.000Z", 32_000, True)
+
+
+def test_host_that_returns_makes_its_run_exact():
+    own = copy("a", "a", 1, 10, 75, ending="cut_off", is_over=True)
+    assert rows([LOST, NEXT, own])[0] == "a | 65 s | 33 s | a lost quorum"
+
+
+def test_host_that_returns_without_an_end_adds_its_cause_to_the_best_bound():
+    own = copy("a", "a", 1, 10, 11, ending="node_died")
+    assert rows([LOST, NEXT, own])[0] == "a | >66 s | <32 s | a died or was killed"
+
+
+def test_election_makes_no_run():
+    assert runs_of([event("a", 1, "candidacy", outcome="won"), event("b", 1, "role", leader="a")]) == []
+
+
+@pytest.mark.parametrize("ahead", [-60, 60])
+def test_gap_is_corrected_by_any_node_that_has_read_both_clocks(ahead):
+    lost = copy("c", "a", 1, 100, 176, skew_ms=5_000)
+    later = copy("c", "b", 2, 208 + ahead, 300, skew_ms=5_000 - ahead * 1_000)
+    assert runs_of([lost, later])[0].gap_ms == 32_000
+    by_successor = copy("b", "a", 1, 100, 176, skew_ms=ahead * 1_000)
+    assert runs_of([by_successor, copy("b", "b", 2, 208 + ahead, 300)])[0].gap_ms == 32_000
+
+
+def test_time_of_a_message_is_no_difference_of_clocks():
+    assert runs_of([copy("b", "a", 1, 10, 76, skew_ms=900), NEXT])[0].gap_ms == 32_000
+
+
+def test_gap_between_clocks_that_nobody_has_compared_is_marked():
+    assert (
+        rows([copy("a", "a", 1, 10, 76, ending="shutdown", is_over=True), NEXT])[0] == "a | 66 s | ~32 s | a shut down"
+    )
+
+
+def test_job_is_down_until_a_run_is_ready():
+    failed = copy("b", "b", 2, 80, 110, ready_ms=None, ending="check_failed", is_over=True)
+    runs = runs_of([LOST, failed, copy("b", "b", 3, 111, 200, ready_ms=131_000)])
+    assert [(each.gap_ms, each.down_ms) for each in runs] == [(4_000, 4_000), (1_000, 51_000), (None, None)]
+
+
+def test_open_run_is_running_only_if_its_node_says_so():
+    statuses = situations.running()
+    (own,) = statuses["n1"].condition.own_runs
+    events = [
+        replace(
+            event("n2", 1, "run"), data={"node": "n1", "term": own.term, "seq": own.seq, "started_ms": 0, "until_ms": 0}
+        )
+    ]
+    leaderless = {name: replace(each, leader=None) for name, each in statuses.items()}
+    views = [statuses, statuses | {"n1": None}, leaderless | {"n1": None}, dict.fromkeys(statuses)]
+    said = [rows(events, each)[-1].rpartition(" | ")[2] for each in views]
+    assert said == ["(still running)", "(no end recorded)", "host lost", "(no end recorded)"]
+
+
+def crashes(count, first_term=1, **fields):
+    known = {"detail": "exit code 1", "down_ms": 2_000} | fields
+    return [run(f"n{term % 3}", term, 0, 1, Ending.CRASH, **known) for term in range(first_term, first_term + count)]
+
+
+def test_crash_loop_is_one_row():
+    (line,) = table(crashes(12, release="r2"))[1]
+    assert line.cells[2:] == ("12 s", "24 s", "r2", "crashed 12 times on 3 nodes (exit code 1)")
+
+
+@pytest.mark.parametrize("other", [{"release": "r3"}, {"detail": "signal 9"}, {"assumed_stopped": True}])
+def test_only_equal_short_failures_are_folded(other):
+    long = run("n1", 9, 0, 60, Ending.CRASH, detail="exit code 1")
+    assert [len(row) for row in folded([long, *crashes(3), *crashes(1, 4, **other), *crashes(2, 5)])] == [1, 3, 1, 1, 1]
+
+
+def test_column_of_releases_needs_a_release():
+    assert "RELEASE" not in table(crashes(1))[0].headers
 
 
 @pytest.mark.parametrize(
-    ("why", "ending"),
-    [
-        ("transferred by command", Ending.TRANSFER),
-        ("drained", Ending.DRAIN),
-        ("stopping", Ending.SHUTDOWN),
-        ("b has a higher priority", Ending.FAILBACK),
-        ("health check fails", Ending.CHECK_FAILED),
-        ("disk has stalled", Ending.UNFIT),
-    ],
+    ("down_ms", "text"),
+    [(0, "0 s"), (51, "0.1 s"), (31_001, "32 s"), (179_000, "179 s"), (600_001, "11 min"), (40_000_000, "12 h")],
 )
-def test_transfer_explains_the_end(why, ending):
-    first, second = job_runs([*START, transfer(why), KILLED, *takeover()])
-    assert (first.ending, first.duration_ms(99_000), first.gap_ms) == (ending, 19_000, 4_000)
-    assert (second.ending, second.duration_ms(99_000), second.gap_ms) == (None, 74_000, None)
+def test_outage_is_never_rounded_down(down_ms, text):
+    assert downtime(crashes(1, down_ms=down_ms)) == ("", text)
+
+
+def test_output_belongs_to_the_run_that_has_printed_it():
+    ended = {"ending": "crash", "is_over": True}
+    second = replace(first := copy("a", "a", 1, 1, 2, **ended), data=first.data | {"seq": 3})
+    outputs = [script(2, "ended", seq=seq, reason="exit", exit_code=1, output=f"of {seq}") for seq in (2, 3)]
+    assert [each.output for each in runs_of([first, second, *outputs])] == ["of 2", "of 3"]
+
+
+def test_path_that_cannot_be_run_comes_from_the_event_of_the_hook():
+    record = copy("a", "a", 1, 1, 1, ending="cannot_start", is_over=True)
+    (failed,) = runs_of([script(1, "failed", reason="/a: gone"), record])
+    assert why_ended(failed) == "could not start (/a: gone)"
+
+
+def test_ending_of_a_later_version_is_an_unknown_cause():
+    assert why_ended(runs_of([copy("a", "a", 1, 1, 2, ending="evicted", is_over=True)])[0]) == "cause unknown"
+
+
+# -- event files of 0.22 -----------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -47,72 +145,56 @@ def test_transfer_explains_the_end(why, ending):
     [
         (script(9, "ended", reason="exit", exit_code=3), Ending.CRASH),
         (script(9, "ended", reason="exit", exit_code=0, starts_again=False), Ending.CRASH),
-        (script(9, "ended", reason="exit", exit_code=0, starts_again=True), Ending.RECYCLED),
         (script(9, "killed", reason="timeout"), Ending.CRASH),
         (script(9, "killed", reason="deadline"), Ending.CUT_OFF),
         (script(9, "killed", reason="node_died"), Ending.NODE_DIED),
-        (script(9, "failed", reason="not found"), Ending.CANNOT_START),
-        (DONE, None),
+        (script(9, "killed", reason="finish", planned_stop="drain"), Ending.DRAIN),
+        (KILLED, Ending.UNKNOWN),
+        (DONE, ""),
     ],
 )
-def test_own_record_explains_the_end(end, ending):
-    assert [run.ending for run in job_runs([*START, end])] == [ending]
+def test_old_event_explains_the_end(end, ending):
+    assert [each.ending for each in runs_of([*START, end])] == [ending]
 
 
-@pytest.mark.parametrize("is_oneshot", [False, True])
-def test_failed_check_is_the_reason_although_the_script_exits_with_0(is_oneshot):
+def test_old_runs_stay_listed_beside_new_ones_and_no_run_twice():
+    events = [*START, KILLED, script(108, "started", "b", 2), NEXT]
+    assert rows(events) == ["a | 19 s | ~87 s | cause unknown", "b | 2 s | - | (still running)"]
+
+
+def test_old_run_whose_start_is_gone_is_listed():
+    (old,) = runs_of([script(9, "ended", reason="exit", exit_code=3, duration_ms=4_000)])
+    assert (old.started_ms, old.ending) == (5_000, Ending.CRASH)
+
+
+@pytest.mark.parametrize(("again", "counts"), [(9, [1]), (20, [0, 0])])
+def test_worker_that_recycles_itself_is_one_run_unless_it_starts_late(again, counts):
+    events = [
+        *START,
+        script(9, "ended", reason="exit", exit_code=0, starts_again=True),
+        script(again, "started", seq=2),
+    ]
+    runs = runs_of(events)
+    assert [each.restarts for each in runs] == counts
+    assert rows(events)[0].endswith(
+        "recycled itself once" if runs[0].restarts else "11 s | exited with 0, to start again"
+    )
+
+
+def test_failed_check_is_the_reason_although_the_script_exits_with_0():
     """A kill for a failed check was missing from the failures in d2iq-archive/marathon#3423."""
-    told = transfer("health check fails", **FAILED_CHECK)
-    run = job_runs([*START, *([DONE, told] if is_oneshot else [told, KILLED]), *takeover()])[0]
-    assert run.ended_ms >= told.wall_ms
-    assert why_ended(run, with_output=True) == "health check failed (exit code 22): HTTP 503"
-    assert why_ended(run, with_output=False) == "health check failed (exit code 22)"
-
-
-def test_failing_check_is_not_blamed_for_another_end():
-    """HubSpot/Singularity#934 showed a message on the check for tasks that had ended otherwise."""
-    run = job_runs([*START, transfer("drained", **FAILED_CHECK), KILLED, *takeover()])[0]
-    assert why_ended(run, with_output=True) == "a was drained"
-
-
-@pytest.mark.parametrize(("cause", "ending"), [("timeout", Ending.HOST_LOST), ("notice", Ending.NODE_DIED)])
-@pytest.mark.parametrize("known", [START, [FOLLOWS]])
-def test_others_tell_of_a_lost_node(known, cause, ending):
-    run = last_move(job_runs([*known, *takeover(cause)]))
-    assert (run.node, run.ending, run.is_estimated) == ("a", ending, True)
-
-
-def test_successor_tells_of_a_crash_on_a_silent_node():
-    told = event("b", 20, "transfer", done=True, leader="a", why="leader script failed (exit code 3)")
-    assert why_ended(job_runs([FOLLOWS, told, *takeover()])[0], with_output=True) == "crashed (exit code 3)"
-
-
-def test_run_of_a_host_stays_when_another_joins_under_its_name():
-    follows = event("a", 21, "role", 2, role="follower", leader="b")
-    returns = [event("a", 40, "candidacy", 3, outcome="won", cause="timeout"), script(45, "started", term=3, seq=2)]
-    joins = event("b", 60, "role", 3, role="follower", leader="a")
-    run = last_move(job_runs([*START, transfer("drained"), KILLED, follows, *returns, joins]))
-    assert (run.node, run.ending, run.is_estimated) == ("b", Ending.HOST_LOST, True)
-
-
-def test_forgotten_leadership_before_the_first_run_is_no_run():
-    joins = event("a", 60, "role", 2, role="follower", leader="b")
-    assert [run.node for run in job_runs([FOLLOWS, *takeover(), joins])] == ["b"]
+    (failed,) = runs_of([*START, script(21, "killed", reason="end", exit_code=0, **FAILED_CHECK)])
+    assert why_ended(failed) == "health check failed (exit code 22): HTTP 503"
 
 
 def test_cluster_without_a_job_has_no_runs():
-    assert job_runs([FOLLOWS, takeover()[0], script(25, "started", "b", 2, is_bundled=True)]) == []
-    assert [run.node for run in job_runs([FOLLOWS], has_job=True)] == ["a"]
+    assert runs_of([script(2, "started", is_bundled=True), script(3, "ended", exit_code=0, is_bundled=True)]) == []
 
 
 def test_restart_is_no_move():
-    runs = job_runs([*START, script(5, "killed", reason="replaced"), script(6, "started", seq=2)])
-    assert [run.ending for run in runs] == [Ending.RESTART, None]
+    runs = runs_of([*START, script(5, "killed", reason="replaced"), script(6, "started", seq=2)])
+    assert [each.ending for each in runs] == [Ending.RESTART, ""]
     assert last_move(runs) is None
-
-
-def test_run_outlasts_a_leadership_in_a_pause():
-    assert [run.ending for run in job_runs([*START, transfer("drained"), takeover()[0]])] == [None]
 
 
 def test_line_of_a_check_is_recorded_but_not_published():
@@ -124,94 +206,3 @@ def test_line_of_a_check_is_recorded_but_not_published():
     assert [each.data for each in recorded] == [killed | FAILED_CHECK]
     seen = [*published, *publisher.recent(9), *publisher.recent(9, only_hooks=True)]
     assert [each.data for each in seen] == [killed | {"check_failure": "exit code 22"}] * 3
-
-
-LEADS_AGAIN = event("b", 10, "role", 2, role="follower", leader="a")
-NEXT_LEADER = event("b", 20, "candidacy", 3, outcome="won", cause="transfer")
-
-
-@pytest.mark.parametrize("at_ms", [9_990, 10_300])
-def test_silent_leader_has_no_run_during_the_standing_stop(at_ms):
-    (run,) = job_runs([FOLLOWS, LEADS_AGAIN, NEXT_LEADER], has_job=True, stop=StopView(1, at_ms, 0, "migration"))
-    assert why_ended(run, with_output=False) == "stopped by command (migration)"
-
-
-def test_start_tells_of_the_stop_that_a_silent_leader_has_recorded():
-    start = event("b", 30, "job", 3, what="started", stopped_ms=9_990, stop_reason="")
-    runs = job_runs([FOLLOWS, LEADS_AGAIN, NEXT_LEADER, start, script(31, "started", "b", 3)])
-    assert [(run.term, run.ending) for run in runs] == [(1, Ending.STOPPED), (3, None)]
-
-
-def test_estimated_run_begins_after_the_stop_also_if_clocks_differ():
-    start = event("b", 12, "job", what="started", stopped_ms=5_000, stop_reason="")
-    (run,) = job_runs([start, LEADS_AGAIN], has_job=True)
-    assert run.started_ms == 12_000
-
-
-def test_stop_of_older_nodes_counts_only_if_its_end_is_known():
-    stop = event("b", 5, "job", what="stopped", reason="", ends_term=True)
-    events = [stop, LEADS_AGAIN, NEXT_LEADER]
-    assert [run.node for run in job_runs(events, has_job=True)] == ["a"]
-    assert job_runs([*events, event("b", 30, "job", 3, what="started")], has_job=True) == []
-
-
-@pytest.mark.parametrize(
-    "own",
-    [[], [event("a", 60, "role", 2, role="follower", leader="b")], [event("a", 9, "role", role="follower")]],
-    ids=["removed", "replaced under its name", "event file deleted"],
-)
-def test_lost_events_of_a_leader_are_noted(own):
-    (note,) = _about_lost_records([FOLLOWS, *own, *takeover()], [])
-    assert note.startswith("runs may be missing: events of a ")
-
-
-def test_complete_history_and_silent_node_get_no_note_on_lost_events():
-    assert _about_lost_records([*START, FOLLOWS, *takeover()], []) == []
-    assert _about_lost_records([FOLLOWS, *takeover()], ["a"]) == []
-
-
-def after_pause(cause, *, answered, term=2):
-    start = script(40, "started", "b", term, paused_term=1, holder_answered=answered)
-    return [event("b", 20, "candidacy", term, outcome="won", cause=cause), start]
-
-
-@pytest.mark.parametrize(("cause", "answered"), [("timeout", True), ("transfer", True), ("transfer", False)])
-def test_lost_events_make_no_outage_of_a_pause(cause, answered):
-    run, _ = job_runs([FOLLOWS, *after_pause(cause, answered=answered)])
-    assert (why_ended(run, with_output=False), run.gap_ms) == ("cause unknown (hooks were paused)", None)
-
-
-@pytest.mark.parametrize(("known", "answered"), [([FOLLOWS], False), (START, False), (START, True)])
-def test_host_that_is_lost_in_a_pause_is_shown_as_lost(known, answered):
-    run, _ = job_runs([*known, *after_pause("timeout", answered=answered)])
-    assert (run.ending, run.gap_ms) == (Ending.HOST_LOST, 20_000)
-
-
-def test_move_at_the_end_of_a_pause_is_no_host_loss():
-    run, _ = job_runs([*START, script(39, "killed", reason="end"), *after_pause("timeout", answered=True)])
-    assert (run.ending, run.gap_ms) == (Ending.RESUMED, 1_000)
-
-
-def test_node_that_is_back_in_a_pause_still_runs_the_job():
-    back = event("a", 22, "role", 2, role="follower", leader="b")
-    assert [run.ending for run in job_runs([*START, takeover("timeout")[0], back])] == [None]
-
-
-def test_lost_leader_of_a_pause_has_no_run():
-    lost = event("b", 10, "role", 2, role="follower", leader="c")
-    elected, start = after_pause("timeout", answered=True, term=3)
-    assert [run.node for run in job_runs([FOLLOWS, lost, elected, start])] == ["a", "b"]
-    follows = event("a", 21, "role", 3, role="follower", leader="b")
-    assert [run.node for run in job_runs([*START, lost, elected, follows])] == ["a"]
-
-
-def test_estimated_run_begins_after_the_recorded_one():
-    follows = event("a", 10, "role", 2, role="follower", leader="c")
-    _, run = job_runs([*START, follows, KILLED])
-    assert run.started_ms == KILLED.wall_ms
-
-
-@pytest.mark.parametrize(("cause", "second"), [("timeout", 30), ("notice", 30), ("transfer", 300)])
-def test_later_end_of_the_leadership_explains_no_run(cause, second):
-    (run,) = job_runs([*START, KILLED, event("b", second, "candidacy", 2, outcome="won", cause=cause)])
-    assert run.ending is Ending.UNKNOWN

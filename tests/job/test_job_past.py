@@ -6,17 +6,18 @@ import time
 
 import pytest
 
+from tests.job.history_events import run, script
 from tests.job.job_trials import job
 from tests.replica import job_situations as situations
 from tests.support.awaiting import eventually
 from tests.support.cluster_rig import temporary_cluster
-from zraft.admin.job.history import Ending, JobRun
 from zraft.admin.job.output import Output
 from zraft.cli.job.logs import notes
-from zraft.cli.job.status import HOUR_MS, Report, as_keys, as_lines
+from zraft.cli.job.status import HOUR_MS, Report, as_keys, as_lines, with_output
 from zraft.job.state.job_state import job_state
 from zraft.node.reporting import log_tail
 from zraft.text import iso
+from zraft.wire.endings import Ending
 
 
 def text(message, at_ms=1_000, node="a"):
@@ -103,16 +104,67 @@ def test_note_needs_missing_lines(cut):
 
 
 def test_headline_counts_the_recent_crashes_of_all_nodes():
-    now_ms = int(time.time() * 1_000)
+    now = time.time()
     runs = [
-        JobRun("n1", 91, 0, now_ms - 2 * HOUR_MS, Ending.CRASH),
-        JobRun("n2", 92, 0, now_ms, Ending.CRASH),
-        JobRun("n3", 93, 0, now_ms, Ending.CRASH),
-        JobRun("n1", 94, 0, now_ms, Ending.RESTART),
+        run("n1", 91, 0, now - 2 * HOUR_MS / 1_000, Ending.CRASH),
+        run("n2", 92, 0, now, Ending.CRASH),
+        run("n3", 93, 0, now, Ending.CRASH),
+        run("n1", 94, 0, now, Ending.RESTART),
     ]
     report = Report(job_state(situations.running()), runs)
     assert next(as_lines(report)).endswith(", 2 crashes in the last hour")
     assert as_keys(report)["restarts"] == 0
+
+
+def screen_after(*runs):
+    lines = [script(each.term, "output", each.node, each.term, line=f"from term {each.term}") for each in runs]
+    report = with_output(Report(job_state(situations.running()), runs), lines)
+    return "\n".join(as_lines(report)), [line.data["line"] for line in report.output]
+
+
+@pytest.mark.parametrize(("release", "is_shown"), [("r1", True), ("r2", False)])
+def test_crashes_and_output_are_shown_only_for_the_present_release(release, is_shown):
+    crashed = run("n2", 1, 0, time.time(), Ending.CRASH, release=release, output="no database", down_ms=2_000)
+    screen, output = screen_after(crashed, run("n1", 2, release="r1"))
+    assert ", release r1" in screen
+    assert {"1 crash" in screen, "no database" in screen, "from term 1" in output} == {is_shown}
+    assert output[-1] == "from term 2"
+
+
+def test_crashes_and_output_of_another_job_are_not_shown():
+    now = time.time()
+    screen, output = screen_after(
+        run("n1", 1, 0, now, Ending.CRASH), run("n1", 2, 0, now, Ending.CHANGED), run("n1", 3)
+    )
+    assert ("crash" in screen, output) == (False, ["from term 3"])
+
+
+def test_last_move_says_how_long_the_job_was_down():
+    lost = run("n2", 1, 0, time.time() - 90, Ending.HOST_LOST, is_over=False, down_ms=59_200)
+    assert "n2 to n1, 90 s ago (host lost); down for at most 60 s" in screen_after(lost, run("n1", 2))[0]
+
+
+@pytest.mark.processes
+def test_history_and_logs_name_the_release_and_take_since():
+    with temporary_cluster("zj") as cluster:
+        link = cluster.place / "current"
+        for name in ("r1", "r2"):
+            (cluster.place / name).mkdir()
+        link.symlink_to("r1")
+        line = 'echo "$(basename "$PWD")$_ZRAFT_RELEASE_OF"; exec sleep 600'
+        cluster.up("--cwd", str(link), "--", "sh", "-c", line, nodes=1)
+        eventually("the job has printed", lambda: job(cluster, "logs"))
+        cluster.run("job", "stop")
+        since = iso(time.time_ns() // 1_000_000)
+        assert job(cluster, "history", "--since", since) == []
+        link.unlink()
+        link.symlink_to("r2")
+        cluster.run("job", "start", "--watch", "0")
+        assert [each["release"] for each in job(cluster, "history")] == ["r1", "r2"]
+        assert [each["line"] for each in job(cluster, "logs")] == ["r1", "r2"]
+        assert [each["line"] for each in job(cluster, "logs", "--since", since)] == ["r2"]
+        assert [each["release"] for each in job(cluster, "history", "--since", "0s")] == ["r2"]
+        assert len(job(cluster, "history", "--since", since)) == 2, "the outage has lasted beyond that time"
 
 
 @pytest.mark.processes

@@ -3,9 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.job.history_events import DONE, START, event, script
+from tests.job.history_events import DONE, START, event, runs_of, script
 from tests.replica import job_situations as situations
-from zraft.admin.job.history import job_runs
 from zraft.admin.job.power_offs import PowerOffResult
 from zraft.admin.job.removal import awaited_holder_warning
 from zraft.admin.observe.findings import Level
@@ -13,7 +12,7 @@ from zraft.admin.observe.verdict import judge
 from zraft.cli.common.event_text import _hook
 from zraft.cli.common.history_table import print_history
 from zraft.cli.hooks_text import check_lines
-from zraft.cli.job.history import _COLUMNS, _line
+from zraft.cli.job.history import table
 from zraft.cli.job.status import Report, as_keys, as_lines
 from zraft.cluster.job.hook_notes import hook_notes, unread_variables
 from zraft.config import load
@@ -153,14 +152,14 @@ def test_status_says_how_the_power_off_ended(holder, text):
 )
 def test_history_and_monitor_tell_the_result(end, start, result, line):
     events = failover(end, **start)
-    lost, current = job_runs(events)
+    lost, current = runs_of(events)
     assert (lost.power_off.target, lost.power_off.result, current.power_off) == ("a", result, None)
     assert {"powering off a", line} <= {each.text for each in happenings(events)}
 
 
 def test_piped_history_has_the_whole_result(capsys):
-    lost, _ = job_runs(failover(FAILED, not_powered_off="a"))
-    print_history(_COLUMNS, [_line(lost, 0, has_answer=True)])
+    lost, _ = runs_of(failover(FAILED, not_powered_off="a"))
+    print_history(*table([lost]))
     assert capsys.readouterr().out.endswith("without a power-off of a, since that hook failed (exit code 1)\n")
 
 

@@ -4,10 +4,11 @@ import pytest
 from msgspec import to_builtins
 from msgspec.structs import replace
 
+from tests.job.history_events import runs_of
 from tests.replica import job_situations as situations
 from tests.replica.virtual_environment import Clock
 from tests.replica.virtual_service import REQUIRED, pair
-from zraft.admin.job.history import job_runs, why_ended
+from zraft.admin.job.run_words import why_ended
 from zraft.admin.observe.findings import PRECEDENCE, Finding, Kind, verdict_of
 from zraft.admin.observe.verdict import Level, judge
 from zraft.cli.job.status import OBSTACLES, TAKEOVER_WORDS, Report, as_keys, as_lines
@@ -181,7 +182,7 @@ def test_stop_shows_in_history_monitor_and_metrics_and_failed_checks_raise_no_al
     service.run(10_000)
     service.says(Level.DEGRADED, "(migration).     It stays stopped until you start it. Run: zraft job start")
     events = [event for node in service.running for event in node.events]
-    assert why_ended(job_runs(events)[-1], with_output=False) == "stopped by command (migration)"
+    assert why_ended(runs_of(events)[-1]) == "stopped by command (migration)"
     assert "JOB STOPPED by command: migration" in [each.text for each in happenings(events)]
     metrics = text_of(Reading(None, None, voters=voter_count(service.statuses()))).decode()
     values = dict(line.split() for line in metrics.splitlines() if line.startswith("zraft_job_"))

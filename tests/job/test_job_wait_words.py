@@ -6,20 +6,19 @@ import pytest
 from msgspec.structs import replace
 
 from tests.hooks.scheduler_rig import established, following, scheduler
-from tests.job.history_events import DONE, START, event, script
+from tests.job.history_events import DONE, START, event, runs_of, script
 from tests.replica import job_situations as situations
 from tests.replica.virtual_service import Service, pair
 from zraft.admin.job import kills, polling, standby_cleanups
 from zraft.admin.job.assumed_stop import AssumedStop
 from zraft.admin.job.handover import CLEANUP_S, handover_note, patience_s
-from zraft.admin.job.history import job_runs
 from zraft.admin.job.kills import Kills, kill_notes, silent_in
 from zraft.admin.job.remains import Kind, remains
 from zraft.admin.job.removal import awaited_holder_warning
 from zraft.admin.job.standby_cleanups import able_nodes
 from zraft.admin.observe.findings import Level, Verdict
 from zraft.admin.observe.verdict import judge
-from zraft.cli.job.history import _keys, _line
+from zraft.cli.job.history import _keys, table
 from zraft.cli.status import _enforce
 from zraft.client.observe.event_log import Past
 from zraft.client.observe.finish_watch import OBSTACLE_S, FinishWatch
@@ -131,9 +130,9 @@ def test_word_is_for_the_named_node_and_each_new_leader(waiting):
     ],
 )
 def test_history_marks_the_run_that_was_assumed_stopped(record):
-    first, second = job_runs([*START, DONE, record, script(25, "started", "a", 2, seq=8)])
-    assert (_keys(first, 0)["assumed_stopped"], second.assumed_stopped) == (True, False)
-    assert "assumed stopped by command" in str(_line(first, 0, has_answer=True))
+    first, second = runs_of([*START, DONE, record, script(25, "started", "a", 2, seq=8)])
+    assert (_keys(first)["assumed_stopped"], second.assumed_stopped) == (True, False)
+    assert "assumed stopped by command" in str(table([first]))
 
 
 def test_monitor_names_the_node_of_the_word():
@@ -152,7 +151,7 @@ def test_sigkill_is_in_the_note_the_history_the_monitor_and_the_log():
     events = [*START, script(9, "killed", **KILLED)]
     (note,) = kill_notes(events, with_stop_grace=False)
     assert "on a, so zraft ended it with SIGKILL" in note
-    assert "needed SIGKILL" in _keys(job_runs(events)[0], 0)["reason"]
+    assert "needed SIGKILL" in _keys(runs_of(events)[0])["reason"]
     assert "job ended: needed SIGKILL" in [each.text for each in happenings(events)]
     level, line = hook_line(HookEvent(hook="", seq=1, event="leader", term=1, state="killed", **KILLED))
     assert level == "WARNING" and line.endswith("needed SIGKILL")

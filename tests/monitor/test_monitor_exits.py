@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.hooks.scheduler_rig import guard_report
+from tests.job.history_events import runs_of
 from tests.replica.virtual_service import Service
-from zraft.admin.job.history import Ending, job_runs
 from zraft.config.job.definition import Mode
 from zraft.gateway.ui.scene import script_state
 from zraft.hooks.programs import Program
@@ -14,7 +14,7 @@ from zraft.monitor.model import MonitorModel
 from zraft.monitor.timeline import happenings
 from zraft.node.reporting.counters import NodeCounters
 from zraft.replica.log_text import hook_line
-from zraft.wire.event_reading import body_of
+from zraft.wire.endings import Ending
 from zraft.wire.event_types import data_of
 from zraft.wire.script_exit import Result, ScriptExit, result_of
 
@@ -73,12 +73,12 @@ def test_all_displays_agree_on_a_failure(name, mode):
     status = replace(events[-1], kind="status", data=data_of(service.status(node)))
     recorded = [each for each in events if each.kind != "status"]
     counters = NodeCounters("n1")
-    counters.record(body_of(events[-1]))
+    counters.record(event)
     (outcome,) = counters.view().scripts["leader"]
 
     says_failed = {
         "status": node.scheduler.last_run(service.now).state == "failed",
-        "history": job_runs(events)[-1].ending in (Ending.CRASH, Ending.CANNOT_START, Ending.GUARD_DIED),
+        "history": runs_of(events)[-1].ending in (Ending.CRASH, Ending.CANNOT_START, Ending.GUARD_DIED),
         "log": hook_line(event)[0] == "ERROR",
         "timeline": any("FAILED" in each.text and each.is_bad for each in happenings(events)),
         "page": page_says_failed([status], counts_silence=True),

@@ -6,8 +6,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.job.history_events import runs_of
 from tests.wire.whole_events import whole
-from zraft.admin.job.history import job_runs
 from zraft.admin.job.output import Output
 from zraft.cli.common.event_text import event_as_json, event_as_text
 from zraft.cli.job.logs import line_keys
@@ -67,7 +67,7 @@ DISPLAYS: dict[str, Display] = {
     "page": page,
     "timeline": happenings,
     "hook runs": hook_runs,
-    "job history": job_runs,
+    "job history": runs_of,
     "job logs": lambda events: [line_keys(line) for line in Output({"n1": events}, []).lines],
     "leaders": lambda events: leader_periods([], events),
     "elections": lambda events: merged_elections([], events),

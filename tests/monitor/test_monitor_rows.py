@@ -11,6 +11,7 @@ from zraft.errors import ZraftError
 from zraft.monitor import log_feed, model, node_row, timeline
 from zraft.monitor.feed_events import LogPart, feed_body
 from zraft.monitor.logs import Box, LogRow
+from zraft.monitor.unrecorded import blank_status
 from zraft.wire.comparison import Difference
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.fitness import Condition
@@ -20,7 +21,7 @@ NODES = ("n1", "n2", "n3")
 
 
 def status_of(node, role="follower", **fields):
-    return replace(model._unknown(node), role=role, last_index=5, voters=list(NODES), **fields)
+    return replace(blank_status(node), role=role, last_index=5, voters=list(NODES), **fields)
 
 
 def summary(status, *, groups=(), members=NODES):

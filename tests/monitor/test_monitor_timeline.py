@@ -110,7 +110,10 @@ def test_failures_in_a_row_are_folded() -> None:
     events = []
     for number in range(20):
         node = f"n{number % 5 + 1}"
-        events += [won(number * 400, node, number + 1), script(number * 400 + 9, node, state="ended", exit_code=32)]
+        events += [
+            won(number * 400, node, number + 1),
+            script(number * 400 + 9, node, number, state="ended", exit_code=32),
+        ]
     found = lines(*events)
     assert found[:2] == ["n1 elected leader in term 1 with 2 of 3 votes", "n1 job FAILED: exit code 32 (./lead)"]
     assert found[2] == "-- job FAILED 19 more times in 7 s, on n2 n3 n4 n5 n1"

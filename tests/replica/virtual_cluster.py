@@ -121,7 +121,7 @@ class VirtualNode:
             self.machines, recovered, mark=mark, differences=self.differences, runs=runs, last_stop=self.last_stop
         )
         environment = Environment(
-            Clock(cluster),
+            Clock(cluster, self.id),
             Random(cluster.random.getrandbits(64)),
             Link(self),
             self.disk,

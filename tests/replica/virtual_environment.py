@@ -41,8 +41,9 @@ class Packet(NamedTuple):
 class Clock:
     """The clock of one node."""
 
-    def __init__(self, cluster: VirtualCluster) -> None:
+    def __init__(self, cluster: VirtualCluster, node: NodeId = "") -> None:
         self._cluster = cluster
+        self.node = node
 
     def now_ms(self) -> float:
         return self._cluster.now

@@ -11,14 +11,14 @@ import pytest
 from msgspec import to_builtins
 from msgspec.structs import replace
 
+from tests.job.history_events import runs_of
 from tests.replica import job_situations as situations
 from tests.replica.finishing_situations import SITUATIONS
 from tests.replica.virtual_service import Service
-from tests.screens.fixed_events import NOW_MS, elected, event, hook, table
+from tests.screens.fixed_events import BEGIN_MS, NOW_MS, elected, event, hook, table
 from tests.support.executables import write_script
 from tests.support.sandbox import sandbox
 from zraft import config
-from zraft.admin.job.history import job_runs
 from zraft.cli import commands, hooks
 from zraft.cli.common import streams
 from zraft.cli.hooks_text import check_lines
@@ -44,18 +44,47 @@ CHECKED_JOB = """hooks:
 """
 
 
+def record(node, term, start, end, **data):
+    """Return a run that was ready from its start, as n1 has written it down."""
+    started_ms, until_ms = (BEGIN_MS + round(second * 1_000) for second in (start, end))
+    times = {"started_ms": started_ms, "ready_ms": started_ms, "until_ms": until_ms, "is_over": "ending" in data}
+    written = event("n1", end, "run", term, seq=term, skew_ms=0, **times | data)
+    return replace(written, data=written.data | {"node": node})
+
+
+NIGHT = [
+    record("n2", 1, 0, 6.6, release="r1"),
+    record("n3", 2, 9.8, 13, release="r1", ending="check_failed", detail="exit code 7"),
+    record("n1", 3, 13.1, 15, release="r1", ending="restart", restarts=7),
+    *(
+        record(
+            f"n{term % 3 + 1}",
+            term,
+            11 + term,
+            11.3 + term,
+            release="r2",
+            ending="crash",
+            detail="exit code 1",
+            ready_ms=None,
+        )
+        for term in range(5, 17)
+    ),
+    record("n3", 17, 30, 60, release="r1"),
+]
 STARTED = [elected("n1", 39, 1, "timeout"), hook("n1", 39.1, 1, "started")]
 PRINTED = hook("n1", 58, 1, "output", line="working")
 CRASHES = [
     each
     for term, node in enumerate(("n2", "n1", "n2"), start=1)
     for each in (
-        elected(node, 10 * term, term, "transfer"),
+        record(node, term, 10 * term + 0.1, 10 * term + 3, ending="crash", detail="exit code 1"),
         hook(node, 10 * term + 0.1, term, "started", seq=term),
         hook(node, 10 * term + 3, term, "ended", seq=term, reason="exit", exit_code=1, output="no database"),
     )
-] + [elected("n1", 57, 4, "transfer"), hook("n1", 57.7, 4, "started", seq=4)]
+] + [record("n1", 4, 57.7, 60)]
 REPLACED_BY_PAIR = [
+    record("n4", 1, 1.1, 41, ending="shutdown"),
+    record("n1", 2, 41.9, 60, has_succeeded=True),
     elected("n4", 1, 1, "timeout"),
     hook("n4", 1.1, 1, "started"),
     event("n4", 40.9, "transfer", 1, done=True, target="n1", why="stopping"),
@@ -79,7 +108,7 @@ PLANNED_STOPS = [
     hook("n1", 40, 2, "started", seq=4),
     hook("n1", 50, 2, "killed", seq=4, reason="node_died", signal=9, cut_short=True),
 ]
-LOST_HOST = [elected("n1", 1, 1, "timeout"), hook("n1", 1.1, 1, "started"), elected("n2", 56, 2, "timeout")]
+LOST_HOST = [elected("n1", 1, 1, "timeout"), record("n1", 1, 1.1, 55), elected("n2", 56, 2, "timeout")]
 
 
 @pytest.fixture(autouse=True)
@@ -115,7 +144,7 @@ def crash_loop():
 
 
 def report(statuses, events=(), output=()):
-    return status.Report(job_state(statuses), job_runs(events), output)
+    return status.Report(job_state(statuses), runs_of(events), output)
 
 
 def status_screen(shown):
@@ -155,12 +184,12 @@ def test_job_status_of_a_pair_has_both_hooks_and_no_output_of_the_job_before(tra
         ("crash_loop", "The job keeps crashing", CRASHES),
         ("pair", "Two hooks have replaced a job on n4", REPLACED_BY_PAIR),
         ("planned_stops", "A job with a stop grace was stopped four times", PLANNED_STOPS),
-        ("host_lost", "The host of n1 was lost", [*LOST_HOST, hook("n2", 59, 2, "started")]),
+        ("host_lost", "The host of n1 was lost", [*LOST_HOST, record("n2", 2, 59, 60)]),
+        ("night", "A host is lost, a check fails, and a broken release is rolled back", NIGHT),
     ],
 )
 def test_job_history(transcript, name, situation, events):
-    lines = [history._line(run, NOW_MS, has_answer=True) for run in job_runs(events)]
-    transcript(f"job_history_{name}", situation, "zraft job history", table(history._COLUMNS, lines))
+    transcript(f"job_history_{name}", situation, "zraft job history", table(*history.table(runs_of(events))))
 
 
 def test_hooks_history_of_planned_stops(transcript):

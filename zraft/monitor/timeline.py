@@ -10,6 +10,7 @@ The *bundled* leader hook is the one that zraft runs if the user has no job. It 
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
+from math import inf
 from typing import NamedTuple
 
 from zraft.admin.job.history import job_runs
@@ -24,7 +25,7 @@ from zraft.monitor.feed_events import OwnBody, feed_body
 from zraft.raft.types import NodeId, Role, Term
 from zraft.text import one_line, spoken
 from zraft.wire.endings import Ending
-from zraft.wire.event_reading import Decoded, is_output
+from zraft.wire.event_reading import Decoded, happened_ms, is_output
 from zraft.wire.event_types import (
     CandidacyEvent,
     DataLostEvent,
@@ -177,24 +178,26 @@ def _no_leader(after: LeaderPeriod) -> Happening:
 
 def _of_runs(events: Sequence[Decoded]) -> Iterator[Happening]:
     """Yield the job's failures, and its starts unless it ends at once. A start says how long the job was down."""
-    programs = {
-        (event.node, body.term): f" ({body.hook})"
+    # How and when each run of the leader hook has ended, if its own node has recorded that.
+    exits = {
+        (body.term, body.seq): (body.hook, happened_ms(event, body))
         for event, body in events
-        if isinstance(body, HookEvent) and body.event == "leader" and body.hook not in ("", SHELL[0])
+        if isinstance(body, HookEvent) and body.event == "leader" and body.is_over
     }
     runs = job_runs(events)
     served = 0  # The place of the last run that became ready.
     for at, run in enumerate(runs):
-        if not run.is_over or run.duration_ms >= QUICK_MS:
-            outage = runs[served:at] if run.ready_ms is not None else []
-            is_notable = sum(each.down_ms or 0 for each in outage) >= QUICK_MS
-            down = f"; {down_for(outage)} ({cause(outage[0])})" if is_notable else ""
-            yield Happening(run.started_ms, run.node, f"job started{down}", "runs")
+        program, exited_ms = exits.get(run.key[:2], ("", run.until_ms if run.is_over else inf))
+        outage = runs[served:at] if run.ready_ms is not None else []
+        if sum(each.down_ms or 0 for each in outage) >= QUICK_MS:
+            yield Happening(run.started_ms, run.node, f"job started; {down_for(outage)} ({cause(outage[0])})", "runs")
+        elif exited_ms - run.started_ms >= QUICK_MS:
+            yield Happening(run.started_ms, run.node, "job started", "runs")
         served = served if run.ready_ms is None else at
         if run.ending in (Ending.CRASH, Ending.CANNOT_START):
-            program = programs.get((run.node, run.term), "")
+            which = "" if program in ("", SHELL[0]) else f" ({program})"
             is_unstarted = run.ending == Ending.CANNOT_START
-            text = f"cannot be run: {run.detail}".removesuffix(": ") if is_unstarted else run.detail + program
+            text = f"cannot be run: {run.detail}".removesuffix(": ") if is_unstarted else run.detail + which
             remark = f"; {end_remark(cut_short=True, grace_expired=False)}" if run.cut_short else ""
             yield Happening(run.until_ms, run.node, f"job FAILED: {text}{remark}", "failed", True)
 

@@ -1,17 +1,21 @@
 """When ``zraft status --watch`` has a message, and what that says. In virtual time."""
 
+import re
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from tests.job.history_events import run
 from tests.replica import job_situations as situations
 from tests.replica.virtual_service import FAILS, Service
-from zraft.admin.job.history import Ending, JobRun
 from zraft.admin.observe.findings import Level, Verdict
 from zraft.admin.observe.notice_words import Messages
 from zraft.admin.observe.notices import BURST, HANDOVER_MS, Faulty, Notices, Sight, Stage, sight_of
 from zraft.admin.observe.verdict import ProcessState, judge
+from zraft.job.state.job_state import Phase
+from zraft.wire.endings import Ending
 from zraft.wire.requests import HooksPause, JobStopRequest
 from zraft.wire.script_lease import RunState
 
@@ -45,7 +49,7 @@ class Watched(Service):
 
 
 def seen(level, node=None, stage=Stage.WORKS, term=1):
-    return Sight(Verdict(Level(level), "Text."), stage, node, node and (term, 1))
+    return Sight(Verdict(Level(level), "Text."), stage, node, node and (term, 1), phase=Phase.RUNNING)
 
 
 def told_of(*course):
@@ -163,21 +167,84 @@ def test_sight_has_no_output():
 
 
 def test_message_names_the_cause_without_output_until_it_is_sent():
-    messages = Messages(lambda: [JobRun("n1", 1, 0, 9, Ending.CRASH, "exit code 3", "hunter2"), JobRun("n2", 2, 10)])
-    cause = "The job's run on n1 has ended: crashed (exit code 3)."
-    assert messages.next(WELL) == "OK  The job runs on n1.  Text."
-    assert messages.next(WAITING) == f"DEGRADED  {cause}  No new run has started yet.  Text."
-    assert messages.next(SHORT) == f"DEGRADED  The job runs on n2.  {cause}  Text."
-    assert cause in messages.next(MOVED, is_last_unsent=True)
-    assert cause not in messages.next(SHORT)
+    crashed = run("n1", 1, 0, 9, Ending.CRASH, detail="exit code 3", output="hunter2", down_ms=2_010)
+    runs = [crashed]
+    messages = Messages(lambda: runs)
+    assert messages.next(WELL) == "OK  The job runs on n1."
+    assert re.fullmatch(r"DEGRADED  The job ended on n1 at [\d:]+09 \(crashed: exit code 3\)\.", messages.next(WAITING))
+    runs.append(run("n2", 2, 11))
+    moved = "The job moved from n1 to n2 (crashed: exit code 3); down for 2.1 s."
+    assert messages.next(SHORT) == f"DEGRADED  {moved}"
+    assert messages.next(MOVED, is_last_unsent=True) == f"OK  {moved}"
+    assert messages.next(SHORT) == "DEGRADED  The job runs on n2."
 
 
-@pytest.mark.parametrize(("stage", "is_told"), [(Stage.WORKS, False), (Stage.HANDOVER, True)])
-def test_restart_that_has_worked_is_not_the_cause_of_a_later_message(stage, is_told):
-    messages = Messages(lambda: [JobRun("n1", 1, 0, 9, Ending.RESTART), JobRun("n1", 1, 10)])
+def test_messages_of_a_lost_quorum():
+    runs = [run("n1", 1, 0, 9)]
+    messages = Messages(lambda: runs)
     messages.next(WELL)
-    later = Sight(Verdict(Level.DEGRADED, "Text."), stage, "n1", (1, 99))
-    assert ("restarted" in messages.next(later)) is is_told
+    lost = seen("NO LEADER", stage=Stage.DOWN)._replace(faulty=Faulty(down=frozenset({"n1", "n3"})))
+    assert re.fullmatch(r"NO LEADER  The job was last seen on n1 at \S+09\. n1 and n3 are down\.", messages.next(lost))
+    runs[:] = run("n1", 1, 0, 9, Ending.HOST_LOST, is_over=False, down_ms=59_400), run("n2", 2, 70)
+    assert messages.next(MOVED) == "OK  The job moved from n1 to n2 (host lost); down for at most 60 s."
+
+
+def test_outage_includes_a_crash_loop_but_no_earlier_restart():
+    crashes = [run("n3", term, 0, 2, Ending.CRASH, down_ms=1_000) for term in (3, 4, 5)]
+    restarts = [run("n1", term, 0, 90, Ending.RESTART, down_ms=500) for term in (1, 2)]
+    messages = Messages(lambda: [*restarts, *crashes, run("n2", 6)])
+    messages.next(WELL)
+    said = messages.next(seen("OK", "n2", term=6))
+    assert said == "OK  The job moved from n1 to n2 (restarted by command, then 3 failed runs); down for 3.5 s."
+
+
+def test_outage_that_began_before_the_first_message_has_its_length_too():
+    messages = Messages(lambda: [run("n1", 1, 0, 9, Ending.SHUTDOWN, down_ms=700_000), run("n2", 2)])
+    messages.next(GONE)
+    assert messages.next(MOVED).endswith("(n1 shut down); down for 12 min.")
+
+
+def test_recovery_in_place_is_told_once():
+    messages = Messages(lambda: [run("n1", 1, 0, 9, Ending.CHECK_FAILED, down_ms=30_000), run("n1", 1, 39)])
+    failing = seen("FAILING", "n1", Stage.DOWN)._replace(problem="the health check fails on n1")
+    said = [messages.next(sight) for sight in (WELL, failing, WELL, failing, WELL)]
+    assert said[1:3] == [
+        "FAILING  The health check fails on n1.",
+        "OK  The job is back on n1 (health check failed); down for 30 s.",
+    ]
+    assert said[-1] == "OK  The job runs on n1."
+
+
+@pytest.mark.parametrize(("level", "is_told"), [("DEGRADED", False), ("OK", True)])
+def test_restart_that_has_worked_is_not_the_cause_of_a_message_about_something_else(level, is_told):
+    messages = Messages(lambda: [run("n1", 1, 0, 9, Ending.RESTART, down_ms=100), run("n1", 2)])
+    messages.next(WELL)
+    assert ("restarted" in messages.next(seen(level, "n1", term=2))) is is_told
+
+
+@pytest.mark.parametrize("name", ["running", "cut", "crashed", "stopped"])
+def test_message_has_at_most_two_short_sentences_and_no_advice(name):
+    message = Messages(list).next(sight_of(getattr(situations, name)(), {}))
+    assert message.count(". ") <= 1 and len(message) <= 120 and "Run:" not in message, message
+
+
+def test_pause_is_named_beside_a_dead_host():
+    service = Watched()
+    service.call(service.led(), HooksPause(0, True))
+    service["n2"].kill()
+    service.watch(5)
+    assert service.message == "DEGRADED  The job runs on n1. Hooks are paused, so there is no failover; n2 is down."
+
+
+@pytest.mark.parametrize("round_ms", [0, 6_000])
+def test_no_health_check_is_advised_if_there_is_one(round_ms):
+    service = Watched()
+    service["n1"].set_check(round_ms=round_ms)
+    statuses = service.statuses()
+    for fault in ("has_lost_processes", "is_unwatched_daemon"):
+        lost = statuses | {"n1": replace(statuses["n1"], script=replace(statuses["n1"].script, **{fault: True}))}
+        assert bool(re.search("[Aa] health check", judge(lost).advice)) is (round_ms == 0)
+        assert "health check" not in Messages(list).next(sight_of(lost, {}))
 
 
 def test_handover_that_is_on_time_is_not_told():
@@ -190,10 +257,10 @@ def test_second_dead_host_of_five_is_told_once_and_so_is_its_return() -> None:
     for node in ("n4", "n5"):
         service[node].kill()
         assert service.watch(10) == [("DEGRADED", "n1")]
-    assert "Not up: n4 n5." in service.message
+    assert "n4 and n5 are down." in service.message
     service.boot("n5")
     assert service.watch(10) == [("DEGRADED", "n1")]
-    assert "Not up: n4." in service.message
+    assert " n4 is down." in service.message
 
 
 @pytest.mark.parametrize("dead", ["n2", "n3"])
@@ -203,7 +270,7 @@ def test_dead_standby_is_told_while_one_is_unfit(dead: str) -> None:
     assert service.watch(5) == [("DEGRADED", "n1")]
     service[dead].kill()
     assert service.watch(5) == [("DEGRADED", "n1")]
-    assert f"Not up: {dead}." in service.message
+    assert f"{dead} is down" in service.message
 
 
 def test_unfit_standby_is_told_while_a_host_is_down() -> None:
@@ -212,7 +279,7 @@ def test_unfit_standby_is_told_while_a_host_is_down() -> None:
     service.watch(5)
     service["n2"].set_check(**FAILS)
     assert service.watch(5) == [("DEGRADED", "n1")]
-    assert "Unfit: n2." in service.message
+    assert "n3 is down; n2 is unfit." in service.message
 
 
 @pytest.mark.parametrize("order", [JobStopRequest(0, True, "migration"), HooksPause(0, True)])
@@ -222,7 +289,7 @@ def test_dead_host_is_told_during_a_stop_or_a_pause(order: JobStopRequest | Hook
     told = service.watch(5)
     service["n2"].kill()
     assert service.watch(5) == told
-    assert "Not up: n2." in service.message
+    assert "n2 is down." in service.message
 
 
 def test_node_that_cannot_record_is_a_second_fault() -> None:

@@ -286,18 +286,6 @@ def test_resume_says_whether_it_moves_the_job(cause):
     assert not move_at_resume({node.id: cluster.status(node) for node in cluster.running})
 
 
-@pytest.mark.parametrize("is_paused", [False, True])
-def test_start_of_the_next_run_records_a_pause(is_paused):
-    cluster = Worker(stop_grace_ms=0)
-    term = cluster.status(cluster.first).term
-    cluster.call(cluster.first, HooksPause(0, paused=is_paused))
-    cluster.plan("transfer")
-    cluster.call(cluster.standby, HooksPause(0, paused=False))
-    cluster.run(20_000)
-    (start,) = [each.data for each in cluster.standby.events if each.data.get("event") == "leader"]
-    assert (start.get("paused_term"), start.get("holder_answered")) == ((term, True) if is_paused else (None, None))
-
-
 def test_leader_hook_that_has_exited_has_nothing_to_finish():
     cluster = Worker(mode=Mode.ANY)
     cluster.let_job_exit(0, "exit")

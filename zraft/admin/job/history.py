@@ -86,15 +86,18 @@ def read_job_events(config: Config, *, timeout_s: float = 2.0, records: Records 
     if records is not None:
         past = completed(past, records, nodes, _KINDS, 0)
     events = list(decoded(merged(past.streams)))
+    return JobEvents(events, [*past.notes(), *_about_holes(events)])
+
+
+def _about_holes(events: Iterable[Decoded]) -> Iterator[str]:
+    """Yield a line about each node that could not write some of its events."""
     holes: dict[NodeId, list[str]] = defaultdict(list)
     for event, body in events:
         if isinstance(body, LogEvent):
             holes[event.node].append(body.message)
-    notes = past.notes()
     for node, (*earlier, last) in holes.items():
         more = f" ({len(earlier)} more: zraft events)" if earlier else ""
-        notes.append(one_line(f"runs may be missing: on {node}, {last}{more}"))
-    return JobEvents(events, notes)
+        yield one_line(f"runs may be missing: on {node}, {last}{more}")
 
 
 def job_runs(events: Sequence[Decoded], statuses: Mapping[NodeId, Status | None] | None = None) -> list[JobRun]:
@@ -128,7 +131,8 @@ def _of_old_files(events: Iterable[Decoded], recorded: set[Term]) -> Iterator[Ru
         if isinstance(body, HookEvent) and (body.term not in recorded or body.event != "leader"):
             own = OwnRuns(event.node, lambda plan: (plan or Ending.UNKNOWN, ""))
             own = processes.setdefault((event.node, body.life or event.boot_id), own)
-            if body.event == "leader" and body.state in _ENDS and not (body.is_bundled or own.newest):
+            has_start = own.open or any(run.key[:2] == (body.term, body.seq) for run in own.newest)
+            if body.event == "leader" and body.state in _ENDS and not (body.is_bundled or has_start):
                 own.begin(body.term, body.seq, each.happened_ms - (body.duration_ms or 0), "")  # Its start is gone.
             own.observe(body, each.happened_ms)
             found |= {run.key: run for run in own.newest}

@@ -34,7 +34,7 @@ _SHORT_WORDS = _WORDS | {
     Ending.CUT_OFF: "{node} lost quorum",
     Ending.SHUTDOWN: "{node} shut down",
 }
-_UNITS = ((10_000, 100, "{:.1f} s", 10), (600_000, 1_000, "{:.0f} s", 1), (36_000_000, 60_000, "{:.0f} min", 1))
+_UNITS = ((10_000, 100, "{:g} s", 10), (600_000, 1_000, "{:.0f} s", 1), (36_000_000, 60_000, "{:.0f} min", 1))
 """For an outage below each length: the step to which it is rounded up, its form, and the steps in one unit."""
 
 

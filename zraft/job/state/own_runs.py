@@ -76,6 +76,8 @@ class OwnRuns:
             self.give_up(at_ms, event)
         elif event.event != "leader" or event.is_bundled:
             return
+        elif event.state == HookState.FAILED and is_open and event.seq == self.newest[-1].seq:
+            self.end(Ending.CANNOT_START, at_ms)
         elif event.state in (HookState.STARTED, HookState.FAILED):
             self._started(event, at_ms, is_open=is_open)
         elif is_open and (end := ScriptExit.of_event(event)):

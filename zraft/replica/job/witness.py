@@ -47,7 +47,7 @@ class Witness:
         """Take the newest runs of another node. One that has just been refreshed shows that node's clock."""
         for run in runs:
             before = self._known[run.node].get(run.key)
-            if before is not None and not run.ending and run.until_ms > before.until_ms:
+            if before is not None and not (before.ending or run.ending) and run.until_ms > before.until_ms:
                 self._unwritten[run.key] = run
                 self.read_clock(run.node, wall_ms - run.until_ms, now)
         if self.take(runs):
