@@ -318,7 +318,7 @@ def test_nodes_of_other_machines_get_no_advice_for_the_supervisor() -> None:
 def test_silent_learner_does_not_count() -> None:
     """As after a join that was not finished."""
     alone = status("n2", members={name: MEMBERS[name] for name in ("n1", "n2")}, voters=["n2"])
-    assert judge({"n1": None, "n2": alone}) == (
+    assert judge({"n1": None, "n2": alone})[:3] == (
         Level.OK,
         "Leader: n2 (12 min). 1 of 1 node up; one failure loses quorum.",
         ("The learner n1 is unreachable. Start it, or remove it. Run: zraft member remove n1",),

@@ -190,8 +190,10 @@ def test_script_gets_exact_environment() -> None:
         "ZRAFT_TIMEOUT_MS": "0",
         "ZRAFT_GRACE_MS": "5000",
         "ZRAFT_CONFIG": "/etc/zraft.yaml",
+        "_ZRAFT_RELEASE_OF": '["/etc/zraft.yaml"]',  # The keeper removes it.
     }
-    assert set(order["env"]) - set(PASSED) - {"COLOR", "PYTHONUNBUFFERED", "_ZRAFT_STOP"} == set(VARIABLES)
+    others = {"COLOR", "PYTHONUNBUFFERED", "_ZRAFT_STOP", "_ZRAFT_RELEASE_OF"}
+    assert set(order["env"]) - set(PASSED) - others == set(VARIABLES)
 
 
 def test_deposed_leader_gets_old_and_new_leader() -> None:

@@ -17,10 +17,13 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One run of the job, and the event ``run``. Times are in milliseconds since 1970, by the clock of `node`."""
 
     node: NodeId
+    """The node on which the job has run."""
     term: Term
+    """The term of its script lease."""
     seq: int
     """The number of the leader hook's run that has begun it."""
     started_ms: int
+    """When that hook started."""
     until_ms: int
     """The run has lasted at least until then."""
     is_over: bool = False
@@ -28,6 +31,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ready_ms: int | None = None
     """Since when it has served; None if it never became ready."""
     release: str = ""
+    """The target of the link behind which the job's directory was at its start."""
     restarts: int = 0
     """How often the service has exited with 0 and started again at once, which continues a run."""
     ending: str = ""

@@ -1,7 +1,7 @@
 """Puts the end of a run of the job, and an outage, into words."""
 
 from collections.abc import Sequence
-from math import ceil
+from math import ceil, inf
 
 from zraft.admin.job.history import JobRun
 from zraft.job.state.finishing import cause_text, end_remark
@@ -34,8 +34,9 @@ _SHORT_WORDS = _WORDS | {
     Ending.CUT_OFF: "{node} lost quorum",
     Ending.SHUTDOWN: "{node} shut down",
 }
-_UNITS = ((10_000, 100, "{:g} s", 10), (600_000, 1_000, "{:.0f} s", 1), (36_000_000, 60_000, "{:.0f} min", 1))
-"""For an outage below each length: the step to which it is rounded up, its form, and the steps in one unit."""
+_ROUNDING = ((10, 0.1, 1, "s"), (600, 1, 1, "s"), (36_000, 60, 60, "min"), (inf, 3_600, 3_600, "h"))
+"""For an outage below each length: the step to which it is rounded up, and its unit. All numbers are seconds."""
+_MARK_WORDS = {"": "", "<": "at most ", "~": "about "}
 
 
 def cause(run: JobRun, *, is_short: bool = True) -> str:
@@ -67,13 +68,14 @@ def why_ended(run: JobRun) -> str:
 def downtime(runs: Sequence[JobRun]) -> tuple[str, str]:
     """Return how long the job was down in and after these runs, rounded up, and the mark ``<``, ``~`` or none."""
     down_ms = sum(run.down_ms or 0 for run in runs)
-    _, step_ms, form, steps = next((each for each in _UNITS if down_ms < each[0]), (0, 3_600_000, "{:.0f} h", 1))
-    is_bound = any(run.is_estimated for run in runs)
-    mark = "~" if any(run.is_skew_unknown for run in runs) else "<" if is_bound else ""
-    return mark, form.format(ceil(down_ms / step_ms) / steps)
+    _, step_s, unit_s, unit = next(each for each in _ROUNDING if down_ms < each[0] * 1_000)
+    length = f"{ceil(down_ms / (step_s * 1_000)) * step_s / unit_s:g} {unit}"
+    if any(run.is_skew_unknown for run in runs):
+        return "~", length
+    return "<" if any(run.is_estimated for run in runs) else "", length
 
 
 def down_for(runs: Sequence[JobRun]) -> str:
     """Return the `downtime` for a sentence, such as ``down for at most 60 s``."""
     mark, length = downtime(runs)
-    return f"down for {({'<': 'at most ', '~': 'about '}).get(mark, '')}{length}"
+    return f"down for {_MARK_WORDS[mark]}{length}"

@@ -64,7 +64,8 @@ class Messages:
         if sight.stage is Stage.GONE:
             return "no node answers", ""
         if sight.problem or sight.node is not None:
-            return sight.problem or f"the job is {'starting ' * (sight.phase is Phase.STARTING)}on {sight.node}", ""
+            verb = "is starting" if sight.phase is Phase.STARTING else "is"
+            return sight.problem or f"the job {verb} on {sight.node}", ""
         if sight.phase is not Phase.NONE:
             return _last_seen(self._read_runs()), ""
         return "" if sight.stage is not Stage.WORKS else f"the leader is {sight.leader}", ""
@@ -88,7 +89,8 @@ class Messages:
         if is_planned and last.stage is Stage.WORKS and not last.problem and sight.is_news_after(last):
             return ""
         way = f"is back on {sight.node}" if first.node == sight.node else f"moved from {first.node} to {sight.node}"
-        then = f", then {len(failed):,} failed {'runs' if failed[1:] else 'run'}" if failed else ""
+        noun = "run" if len(failed) == 1 else "runs"
+        then = f", then {len(failed):,} failed {noun}" if failed else ""
         return f"the job {way} ({why_moved(first)}{then}); {down_for(outage)}"
 
 

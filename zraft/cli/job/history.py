@@ -121,7 +121,8 @@ def _reason(row: Sequence[JobRun]) -> str:
     run = row[-1]
     if run.ending:
         nodes = len({each.node for each in row})
-        count = f" {len(row):,} times" * (len(row) > 1) + f" on {nodes} nodes" * (nodes > 1)
+        count = f" {len(row):,} times" if len(row) > 1 else ""
+        count += f" on {nodes} nodes" if nodes > 1 else ""
         text = with_output(cause(run) + count + (f" ({more})" if (more := details(run)) else ""), run.output)
     elif run.is_running:
         text = "(still active)" if run.has_succeeded else "(still running)"

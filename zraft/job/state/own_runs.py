@@ -131,7 +131,8 @@ class OwnRuns:
             return
         ending, detail = self._why(None if event is None or event.cut_short else _BY_PLAN.get(event.planned_stop))
         if event is not None and event.check_failure and ending in (Ending.CHECK_FAILED, Ending.UNKNOWN):
-            ending, detail = Ending.CHECK_FAILED, event.check_failure
+            ending = Ending.CHECK_FAILED
+            detail = event.check_failure
         self.end(ending, at_ms, detail)
 
     def end(self, ending: Ending, at_ms: int, detail: str = "", *, by_guard: bool = False) -> None:
