@@ -43,7 +43,8 @@ def connect(listener, host="127.0.0.1", uid=None):
     own = os.geteuid()
     os.seteuid(own if uid is None else uid)
     try:
-        return socket.create_connection((host, listener.getsockname()[1]))
+        # A port that only `connect` chooses may be shared with other connections, and then nobody can bind to it.
+        return socket.create_connection((host, listener.getsockname()[1]), source_address=("", 0))
     finally:
         os.seteuid(own)
 

@@ -176,3 +176,13 @@ def test_ready_has_a_time_only_if_the_monitor_saw_the_election(reader, role_s, e
         reader.add(node, "status", **msgspec.to_builtins(known) | {"role_s": role_s})
     (line,) = reader.after(1_000)
     assert line.startswith("-- cluster ready: n1 ") and line.endswith(end)
+
+
+def test_start_after_an_outage_is_printed_once_although_the_lost_host_corrects_it(reader):
+    reader.after(10_000)
+    lost = {"node": "n1", "term": 1, "seq": 1, "started_ms": 0, "ready_ms": 0, "until_ms": 2_000, "skew_ms": 0}
+    reader.add("n2", "run", **lost)
+    reader.add("n2", "run", node="n2", term=2, seq=1, started_ms=9_000, ready_ms=9_000, until_ms=10_000)
+    assert reader.after(2_000) == ["n1 job started", "n2 job started; down for at most 7 s (host lost)"]
+    reader.add("n1", "run", **lost | {"until_ms": 3_000, "ending": "cut_off", "is_over": True})
+    assert reader.after(2_000) == []

@@ -16,7 +16,7 @@ from zraft.wire.events import Event
 NODES = ["n1", "n2", "n3"]
 
 
-def event(second, node, kind, boot="a", **data):
+def event(second, node, kind, /, boot="a", **data):
     at = round(second * 1_000)
     return Event(1, "zraft", node, boot, at, at, data.get("term", 1), None, kind, whole(kind, data))
 
@@ -45,6 +45,12 @@ def test_lost_leader_leads_while_its_followers_name_it(nodes):
     assert [(row.state, row.about) for row in scene.nodes if row.name == "n1"] == [
         ("LEADER", "its events of this time are missing")
     ]
+
+
+def test_replay_shows_the_job_of_a_lost_leader():
+    heard = event(2, "n2", "run", node="n1", term=1, seq=1, started_ms=1_500, until_ms=2_000)
+    scene = scene_at(21, [follows(1, "n2", "n1"), follows(1, "n3", "n1"), heard])
+    assert (scene.verdict.level, scene.verdict.advice) == (Level.OK, "The job has been running on n1 for 19 s.")
 
 
 def test_lost_follower_has_made_the_quorum():

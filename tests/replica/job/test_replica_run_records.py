@@ -10,11 +10,13 @@ from zraft.admin.job.run_words import why_ended
 from zraft.config.job.definition import Mode
 from zraft.job.state.own_runs import OwnRuns
 from zraft.monitor.timeline import happenings
+from zraft.replica.job.run_recorder import RunRecorder
 from zraft.replica.job.witness import REWRITE_MS, Witness
 from zraft.wire.endings import Ending
 from zraft.wire.event_types import HookEvent
 from zraft.wire.requests import HooksPause, JobStopRequest
 from zraft.wire.run_record import RunRecord
+from zraft.wire.script_lease import Notice
 
 BEGIN_MS = 1_200_000_000
 
@@ -80,6 +82,47 @@ def test_time_without_a_quorum_is_an_outage_although_the_next_node_has_heard_not
         f"down for at most {round(outage_ms, -4) // 10_000:.0f}" in line.text
         for line in happenings(job.events_of("n2", "n3"))
     )
+
+
+def test_lone_survivor_writes_what_it_has_heard():
+    job = Job()
+    for node in ("n1", "n2"):
+        job[node].kill()
+    lost_ms = BEGIN_MS + job.now
+    job.run(3_000)
+    assert 0 <= lost_ms - job.runs("n3")[0].until_ms <= 1_200
+
+
+def test_survivors_write_that_the_guard_has_proved_the_death_of_the_node():
+    job = Job()
+    claim = next(order for order in job["n1"].guard.orders if order.get("event") == "leader")["script_lease"]
+    job["n1"].kill()
+    job["n2"].hear("n1", Notice(claim["term"], bytes.fromhex(claim["died"]), ("n2",)))
+    job.moves()
+    assert job.runs("n2")[0].ending == Ending.NODE_DIED
+
+
+def returned(rebooted_term):
+    """Return the recorder of a node whose last process has left a run open."""
+    node = Job()["n2"]
+    node.scheduler.settings = replace(node.scheduler.settings, rebooted_term=rebooted_term)
+    placement = node.replica.placement
+    earlier = [replace(OPEN, node="n2"), replace(OPEN, term=2)]
+    return RunRecorder(node.replica.raft, node.scheduler, placement.planned_stop, node.replica._environment, earlier)
+
+
+@pytest.mark.parametrize(("rebooted_term", "ending"), [(0, Ending.NODE_DIED), (1, Ending.HOST_LOST)])
+def test_returning_node_closes_its_run_and_keeps_the_bound(rebooted_term, ending):
+    (run,) = returned(rebooted_term).own.newest
+    assert (run.ending, run.is_over) == (ending, False)
+
+
+@pytest.mark.parametrize(("life", "known"), [("of the job", (900, True)), ("later", (0, False))])
+def test_only_the_guard_that_had_the_job_makes_its_end_exact(life, known):
+    recorder = returned(0)
+    cleanup = HookEvent(hook="", seq=2, event="follower", term=1, state="started", by_guard=True, life=life, at_ms=900)
+    recorder.observe_late([cleanup], "of the job")
+    assert (recorder.own.newest[-1].until_ms, recorder.own.newest[-1].is_over) == known
 
 
 def test_partitioned_node_tells_the_exact_end_after_its_return():
