@@ -21,7 +21,7 @@ from typing import Any
 import msgspec
 
 from zraft.hooks.deciding.scheduler import HookScheduler
-from zraft.hooks.running.guard_reports import GuardReport
+from zraft.hooks.running.guard_reports import Ended, GuardReport
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv.commands import CHANGES
 from zraft.machines.state import Result
@@ -359,7 +359,7 @@ class Replica:
         event = self.placement.reported(report)
         if event is not None:
             self._publisher.publish(event)
-            self.placement.recorder.observe(event)
+            self.placement.recorder.observe(event, report.late_ms if isinstance(report, Ended) else 0)
             level, line = log_text.hook_line(event)
             if self._environment.log_at is not None and event.at_ms is not None:
                 self._environment.log_at(level, line, event.at_ms)

@@ -239,6 +239,16 @@ def test_witness_keeps_the_end_if_an_older_heartbeat_arrives_later():
     assert written == [ended]
 
 
+def test_old_heartbeats_that_a_frozen_node_finds_do_not_pass_for_another_clock():
+    written = []
+    witness = Witness(written.append)
+    for second in range(100):
+        read_ms = second * 1_000 if second < 5 else 160_000
+        witness.heard([replace(OPEN, until_ms=second * 1_000)], read_ms, read_ms + 7)
+    witness.write()
+    assert written[-1].skew_ms == 7
+
+
 def own_run():
     own = OwnRuns("n1", lambda plan: (Ending.CUT_OFF, ""), [OPEN])
     own.unseen_ms_max = 7_000

@@ -66,12 +66,16 @@ class RunRecorder:
             self.witness.heard(notice.runs, self._clock.now_ms(), self._clock.wall_ms())
             self.witness.read_clock(node, self._clock.wall_ms() - notice.wall_ms, self._clock.now_ms())
 
-    def observe(self, event: HookEvent) -> None:
-        """Handle an event of this node's hooks."""
+    def observe(self, event: HookEvent, late_ms: int = 0) -> None:
+        """Handle an event of this node's hooks. The guard has begun to end the hook `late_ms` after its deadline."""
         is_mere_output = event.state == HookState.OUTPUT and event.exit_code is None and event.signal is None
         if is_mere_output:
             return
         at_ms = event.at_ms or self._clock.wall_ms()
+        settings = self._scheduler.settings
+        # Only a leader hook that was ended in time has used its grace period. A late guard was frozen with its host.
+        had_grace = event.event == "leader" and late_ms <= settings.kill_margin_ms
+        self.own.unseen_ms_max = self._unseen_ms_max + (settings.grace_ms if had_grace else 0)
         self.own.observe(event, at_ms)
         if event.event == "leader" and self.own.open and not self._is_up():
             self.own.seen(at_ms, is_up=False)
@@ -114,11 +118,10 @@ class RunRecorder:
 
     def _refresh(self, run: RunRecord) -> None:
         """Note that the open run still lasts, and whether it is ready."""
-        settings = self._scheduler.settings
         course = self._scheduler.leader_hook.last.course
         check = self._scheduler.node_condition.check
         wall_ms = self._clock.wall_ms()
-        self.own.unseen_ms_max = REFRESH_MS + settings.yield_after_ms + settings.grace_ms + settings.kill_margin_ms
+        self.own.unseen_ms_max = self._unseen_ms_max
         if course.readiness is Readiness.READY and run.ready_ms is not None and self._check_failure:
             # The job has recovered in place. The time in between was an outage, so what follows is another run.
             self.own.end(Ending.CHECK_FAILED, wall_ms, self._check_failure)
@@ -132,6 +135,11 @@ class RunRecorder:
         if course.readiness is not Readiness.STARTING:
             self._check_failure = check.failure if course.readiness is Readiness.FAILED else ""
         self.own.seen(wall_ms, is_up=self._is_up() and not self._check_failure)
+
+    @property
+    def _unseen_ms_max(self) -> int:
+        """How long after this node's last look at the job a punctual guard begins to end it."""
+        return REFRESH_MS + self._scheduler.settings.yield_after_ms + self._scheduler.settings.kill_margin_ms
 
     def _is_up(self) -> bool:
         hook = self._scheduler.leader_hook

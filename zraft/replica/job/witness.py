@@ -1,6 +1,6 @@
 """Writes down each run of the job that this node hears of, its own too. No I/O."""
 
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from math import inf
 
@@ -8,14 +8,17 @@ from msgspec.structs import replace
 
 from zraft.raft.types import NodeId, Term
 from zraft.wire.endings import Ending
-from zraft.wire.run_record import RunKey, RunRecord
+from zraft.wire.run_record import REFRESH_MS, RunKey, RunRecord
 
 WRITE_AFTER_MS = 250
 """How long news waits, so that no record is written while the next run is being started."""
 REWRITE_MS = 600_000
 """How often an open run is written although nothing has happened. That bounds its end if all hosts lose power."""
 READINGS_MAX = 30
-"""How many readings of another node's clock are kept. The one that has travelled the fastest counts."""
+"""How many readings of another node's clock are kept. The one that has travelled the fastest counts.
+
+Each second has one at most, so that the old messages that a frozen node finds do not displace all others.
+"""
 
 
 class Witness:
@@ -25,7 +28,8 @@ class Witness:
         self._publish = publish
         self._known: dict[NodeId, dict[RunKey, RunRecord]] = defaultdict(dict)
         self._unwritten: dict[RunKey, RunRecord] = {}
-        self._skews_ms: dict[NodeId, deque[int]] = defaultdict(lambda: deque(maxlen=READINGS_MAX))
+        self._skews_ms: dict[NodeId, dict[float, int]] = defaultdict(dict)
+        """The readings of each node's clock, by the second in which they were taken."""
         self.due_at = inf
         """When to call `write`."""
         self.take(written)
@@ -55,9 +59,13 @@ class Witness:
 
     def read_clock(self, node: NodeId, skew_ms: int, now: float) -> None:
         """Note that this node's clock is ahead of that of `node` by this time at most."""
-        if not self._skews_ms[node]:
+        readings = self._skews_ms[node]
+        if not readings:
             self.write_soon(now)
-        self._skews_ms[node].append(skew_ms)
+        second = now // REFRESH_MS
+        readings[second] = min(skew_ms, readings.get(second, skew_ms))
+        if len(readings) > READINGS_MAX:
+            del readings[min(readings)]
 
     def died(self, term: Term, now: float) -> None:
         """Note what the guard of a run's node has proved: that the node's process has ended."""
@@ -73,7 +81,7 @@ class Witness:
     def write(self) -> None:
         """Publish all that is not written yet."""
         for run in self._unwritten.values():
-            self._publish(replace(run, skew_ms=min(self._skews_ms[run.node], default=None)))
+            self._publish(replace(run, skew_ms=min(self._skews_ms[run.node].values(), default=None)))
         self._unwritten.clear()
         self.due_at = inf
 
