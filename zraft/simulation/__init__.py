@@ -14,11 +14,11 @@ Reading order
 2. `plan` draws the parameters and faults of a simulation from its seed.
 3. `timeline` has virtual time, clocks and seeded randomness.
 4. `node` is a simulated node; `cluster` has all nodes; `context` is what they share.
-5. `network`, `disk`, `disk_thread`, `durable`, `guard` and `health_check` are the environment of a node.
-   `host` reports on the node's process to its replica, and `observer` publishes events for the monitor.
+5. `network`, `disk`, `disk_thread`, `durable`, `guard`, `health_check` and `event_file` are the environment of a
+   node. `host` reports on the node's process to its replica, and `observer` publishes events for the monitor.
 6. `faults` causes the faults of the plan; `copies` has clones and rollbacks.
 7. `violation` lists the invariants, `invariants` and `script_checker` check them, and `liveness` runs the second phase.
-   `stop_checker` checks the promise of a stopped job.
+   `stop_checker` checks the promise of a stopped job, and `run_checker` the job's history.
 8. `clients` uses the state machines of `machines` and writes a `history`, which the `checkers` compare with the log.
    `newer_requests` adds transactions, ranges and compactions.
 9. `session_client`, `lock_client` and `watch_client` run the decisions of the product's client, each in a

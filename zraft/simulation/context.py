@@ -12,6 +12,7 @@ from zraft.simulation.machines import create_machines
 from zraft.simulation.network import Name, Network
 from zraft.simulation.observer import Observer
 from zraft.simulation.plan import Plan
+from zraft.simulation.run_checker import RunChecker
 from zraft.simulation.stop_checker import StopChecker
 from zraft.simulation.timeline import SeededRandom, Timeline, chance
 
@@ -53,6 +54,8 @@ class Context:
         self.checker.states.by_value = bool(plan.machine)
         self.stops = StopChecker(self.checker)
         """Checks what ``zraft job stop`` promises."""
+        self.runs = RunChecker(self.timeline, self.hits, self.checker.checked)
+        """Checks what ``zraft job history`` lists."""
         self.answered_at: dict[tuple[bytes, bytes], tuple[Term, Index]] = {}
         self.ids = tuple(f"n{number}" for number in range(1, plan.nodes + plan.spare + 1))
         self.voters = self.ids[: plan.nodes]

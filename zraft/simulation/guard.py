@@ -39,12 +39,17 @@ from zraft.hooks.guard.run_queue import (
     Start,
     TellFailure,
 )
+from zraft.hooks.guard.script_lease import CLEANUP_EVENTS
 from zraft.raft.types import NodeId
 from zraft.simulation.context import Context
+from zraft.simulation.event_file import SimulatedEventFile
 from zraft.simulation.plan import KILL_MARGIN_MS
+from zraft.simulation.run_checker import Moment, RealRun
 from zraft.simulation.script_checker import ScriptChecker
 from zraft.simulation.timeline import STALE, Action, HostClock, chance, log_uniform
 from zraft.wire.codec import Codec
+from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.run_record import REFRESH_MS
 from zraft.wire.script_lease import NO_SECRET, Notice
 
 PIPE_MS = 0.2
@@ -65,7 +70,8 @@ class SimulatedGuard:
     """The guard of one process; implements `replica.environment.Guard`.
 
     `predecessor` is the guard of the previous process. Its hooks must have ended before this guard starts its first.
-    `broken` has the events whose hooks fail on this host at the moment.
+    `broken` has the events whose hooks fail on this host at the moment. Once orphaned, it writes its reports to
+    `event_file`, under the name `life` of its process.
 
     Each order, timer and end of a hook updates the `RunQueue` and then calls `_turn`, which carries out what the queue
     asks for. A hook begins in `_run`, gets its fate in `_play`, and ends in `_ended`: by itself through `_exit`, or by
@@ -84,6 +90,8 @@ class SimulatedGuard:
         predecessor: SimulatedGuard | None,
         broken: Container[str],
         checker: ScriptChecker,
+        event_file: SimulatedEventFile,
+        life: str,
     ) -> None:
         self._node = node
         self._clock = clock
@@ -96,6 +104,12 @@ class SimulatedGuard:
         self._checker = checker
         """Checks the hooks of this process."""
         self._deliver_report = report
+        self._event_file = event_file
+        self._life = life
+        self._orders: dict[int, RunOrder] = {}
+        """The orders of the runs whose end is not reported yet, by their number."""
+        self._real_run: RealRun | None = None
+        """The last run of the job here."""
         self._predecessor = predecessor
         self._when_idle: list[Action] = []
         """Actions of the next guard, which waits for this one."""
@@ -120,8 +134,10 @@ class SimulatedGuard:
         """Whether a sign of life was sent too recently for another."""
         self._orphaned = False
         self._killed = False
-        self._asleep = False
-        """Whether the host is suspended."""
+        self._asleep_since: Moment | None = None
+        """Since when the host is suspended; None if it is not."""
+        self._late_ms = 0
+        """How long the host has stayed suspended after the deadline of the running hook."""
         self._missed: list[Action] = []
         """Actions that became due while the host was suspended."""
 
@@ -159,20 +175,38 @@ class SimulatedGuard:
         """Kill the guard. Its keeper then kills the running hook at once."""
         self._killed = True
         self._scripts.guard_killed(self)
+        self._end_real_run()
         self._notify_next_guard()
 
     def sleep(self) -> None:
         """Suspend the guard with its host."""
-        self._asleep = True
+        self._asleep_since = self._context.runs.now(self._clock)
         self._scripts.suspended(self)
 
     def wake(self) -> None:
         """Resume the guard. Timers that expired in the meantime fire now."""
-        self._asleep = False
+        if self._asleep_since is not None:
+            self._judge_suspension(self._asleep_since)
+        self._asleep_since = None
         missed = self._missed
         self._missed = []
         for action in missed:
             action()
+
+    def _judge_suspension(self, since: Moment) -> None:
+        """If the lease has expired meanwhile, record that the job has not served since the host was suspended.
+
+        That does not apply if the node has exited, or if the suspension fits between the node's last look at the job
+        and a punctual deadline.
+        """
+        deadline = self._queue.leases.due_ms()
+        if deadline is None or deadline > self._clock.now_ms():
+            return
+        self._late_ms = int(self._clock.now_ms() - deadline)
+        plan = self._context.plan
+        unnoticed_ms = REFRESH_MS + plan.election_upper_ms * plan.yield_timeouts + KILL_MARGIN_MS
+        if not self._orphaned and self._clock.wall_ms() - since.wall_ms > unnoticed_ms:
+            self._end_real_run(since)
 
     # -- orders --------------------------------------------------------------------------------------------------------
 
@@ -313,15 +347,27 @@ class SimulatedGuard:
     def _run(self, order: RunOrder) -> None:
         """Start the hook of an order, and tell the checkers and the node."""
         self._checker.started(order)
+        self._orders[order["seq"]] = order
         self._ending = ""
+        self._late_ms = 0
         self._started_ms = self._clock.now_ms()
         self._stubborn = self._random.random() < STUBBORN_SHARE
+        if order["event"] in ("leader", *CLEANUP_EVENTS):
+            self._end_real_run()
         if order["event"] == "leader":
+            term = int(order["env"]["ZRAFT_TERM"])
+            self._real_run = self._context.runs.started(self._node, term, order["seq"], self._clock)
+            self._event_file.job_life = self._life
             # The guarantee covers effects that outlive the leader hook only if the lease has time for their cleanup.
             lasting = order.get("needs_clean_stop", False) or self._checker.plan.leader_mode == Mode.ONESHOT
             self._scripts.started(self, self._node, int(order["env"]["ZRAFT_FENCING_TOKEN"]), lasting=lasting)
         self._report({"kind": "started", "seq": order["seq"], "pid": 1})
         self._play(order)
+
+    def _end_real_run(self, at: Moment | None = None) -> None:
+        """Record that the service is gone: now, unless it has ended earlier."""
+        if self._real_run is not None:
+            self._real_run.end = min(self._real_run.end, at or self._context.runs.now(self._clock))
 
     def _play(self, order: RunOrder) -> None:
         """Schedule the exit or the timeout of a hook that has just started."""
@@ -424,9 +470,11 @@ class SimulatedGuard:
         by_itself = why == "exit"
         self._ended_event = order["event"]
         self._checker.ended(order["event"], exit_code, now_ms)
+        if order["event"] == "leader" and (exit_code != 0 or self._checker.plan.leader_mode == Mode.SERVICE):
+            self._end_real_run()
         signal = None if by_itself else 15  # SIGTERM
         result = {"exit_code": exit_code, "signal": signal, "duration_ms": self._lasted_ms, **more}
-        self._end_report = {"kind": "ended", "seq": order["seq"], **result, "reason": why, "late_ms": 0}
+        self._end_report = {"kind": "ended", "seq": order["seq"], **result, "reason": why, "late_ms": self._late_ms}
         self._queue.ended(RunEnd(exit_code, is_done=by_itself), now_ms)
         return self._turn()
 
@@ -463,7 +511,11 @@ class SimulatedGuard:
     # -- time ----------------------------------------------------------------------------------------------------------
 
     def _report(self, report: dict[str, Any]) -> None:
-        """Send a report to the node."""
+        """Send a report to the node, or write it down for the next process."""
+        if "seq" in report:
+            report = report | {"at_ms": self._clock.wall_ms()}
+        if report["kind"] in ("started", "ended"):
+            self._write_if_orphaned(report)
 
         def arrive() -> object:
             if self._killed or self._orphaned:
@@ -472,6 +524,28 @@ class SimulatedGuard:
             return None
 
         self._after(PIPE_MS, arrive)
+
+    def _write_if_orphaned(self, report: dict[str, Any]) -> None:
+        """Write down the start or the end of a hook, if the node has exited."""
+        is_end = report["kind"] == "ended"
+        order = self._orders.pop(report["seq"]) if is_end else self._orders[report["seq"]]
+        if not self._orphaned:
+            return
+        end_state = HookState.ENDED if report.get("reason") == "exit" else HookState.KILLED
+        event = HookEvent(
+            hook=order["argv"][0],
+            event=order["event"],
+            term=int(order["env"].get("ZRAFT_TERM", 0)),
+            state=end_state if is_end else HookState.STARTED,
+            by_guard=True,
+            life=self._life,
+            seq=report["seq"],
+            at_ms=report["at_ms"],
+            exit_code=report.get("exit_code"),
+            signal=report.get("signal"),
+            reason=report.get("reason"),
+        )
+        self._event_file.late.append(event)
 
     def _at(self, time_ms: float, action: Action) -> None:
         """Carry out `action` once the host's clock shows `time_ms`, also if the clock slows down until then."""
@@ -484,7 +558,7 @@ class SimulatedGuard:
         """Carry out `action` after a delay by the host's clock, or when the host resumes."""
 
         def due() -> object:
-            if self._asleep:
+            if self._asleep_since:
                 self._missed.append(action)
                 return STALE
             return action()

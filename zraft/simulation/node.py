@@ -43,6 +43,7 @@ from zraft.simulation.context import Context
 from zraft.simulation.disk import Disk, Ended
 from zraft.simulation.disk_thread import DiskThread
 from zraft.simulation.durable import Durable, Image
+from zraft.simulation.event_file import SYNC_MS, SimulatedEventFile
 from zraft.simulation.guard import SimulatedGuard
 from zraft.simulation.health_check import SimulatedCheck
 from zraft.simulation.host import SimulatedHost
@@ -112,6 +113,8 @@ class SimulatedNode:
         Decides which messages of peers reach the node; None for all.
     last_stop : LastStop or None
         What the node has stored about the job's last stop.
+    event_file : SimulatedEventFile
+        What the node has stored for the job's history.
     on_power_loss : callable
         Called when the host loses power while the process runs.
     """
@@ -137,6 +140,8 @@ class SimulatedNode:
         self.joins = False
         self.damaged_file = ""
         self.last_stop: LastStop | None = None
+        self.event_file = SimulatedEventFile(context.timeline)
+        context.runs.add_host(self.address, self.clock, self.event_file)
         self._interrupted: list[Write] = []
         """The writes that were in progress when the last process ended."""
         self._start_planned = False
@@ -256,6 +261,7 @@ class SimulatedNode:
         """End the process after a clean stop."""
         assert self.process is not None, "no process runs"
         self.process.replica.lease_holder.memory.save()
+        self.process.replica.placement.recorder.witness.write()
         self._end(cleanly=True)
         self.disk = self.disk.after_kill()
         self._restart()
@@ -280,6 +286,8 @@ class SimulatedNode:
         self.on_power_loss()
         self._end()
         self.disk = self.disk.after_power_loss(kind, self.random)
+        if kind != "keep_all":
+            self.event_file.lose(SYNC_MS)
         self._restart()
         return True
 
@@ -290,6 +298,7 @@ class SimulatedNode:
         self.disk = Disk(self.id, self.context.hits)
         self.durable = None
         self.last_stop = None
+        self.event_file.lose(NEVER)
         self._interrupted = []
         self.damaged_file = ""
         # The only voter would bootstrap a new cluster, as it needs no other vote for that.
@@ -336,6 +345,7 @@ class SimulatedNode:
         assert process is not None, "only a running process can end"
         del self.context.checker.running[self.address]
         process.ended = True
+        process.awaits_hooks = cleanly
         self._interrupted = process.disk_thread.interrupt()
         self.context.network.absent.add(self.address)
         self.context.timeline.after(EXIT_NOTICED_MS, process.guard.retire if cleanly else process.guard.orphaned)
@@ -379,6 +389,8 @@ class Process:
     """
 
     guard_type = SimulatedGuard
+    awaits_hooks = False
+    """Whether it has stopped cleanly. A real process then still records how its hooks end."""
 
     def __init__(self, node: SimulatedNode, storage: Storage) -> None:
         self.node = node
@@ -412,6 +424,8 @@ class Process:
         """The earliest time of the next turn. This simulates the time that the last turn took."""
         self.awaits_job = False
         """Whether a clean stop waits for the job to finish."""
+        self._earlier_life = node.event_file.job_life
+        """The earlier process that has last had the job."""
         self._stop_by: float | None = None
         """Deadline of a clean stop: the process ends then, even if no other node leads yet."""
         self.disk_thread = self._open_disk_thread()
@@ -429,6 +443,7 @@ class Process:
         )
         self.machines.process = self
         self.replica = self._create_replica(context.random.of(f"core/{node.address}"))
+        self._take_late_reports()
         self.raft = self.replica.raft
         self.notes = Notes(self.raft)
 
@@ -456,6 +471,8 @@ class Process:
             predecessor=self.node.guard,
             broken=self.context.broken[self.id],
             checker=self.scripts,
+            event_file=self.node.event_file,
+            life=str(self.node.boots),
         )
 
     def _hook_settings(self) -> HookSettings:
@@ -526,7 +543,8 @@ class Process:
             store_last_stop=lambda stop: setattr(self.node, "last_stop", stop),
         )
         mark = generation_file.read(self.node.disk, Mark.decode) or UNMARKED
-        stored = Stored(self.machines, recovered, mark, last_stop=self.node.last_stop)
+        records = self.node.event_file.records()
+        stored = Stored(self.machines, recovered, mark, records=records, last_stop=self.node.last_stop)
         return Replica(options, stored, environment, self._scheduler)
 
     def _begin_budget(self) -> IsLate:
@@ -549,18 +567,10 @@ class Process:
     def _create_publisher(self) -> Publisher:
         observer = self.context.observer
         timeline = self.context.timeline
+        create = partial(Publisher, CLUSTER, self.id, self.node.boots, record=self.node.event_file.record)
         if observer is None or self.address != self.id:
-            return Publisher(
-                CLUSTER, self.id, self.node.boots, self.clock.wall_ms, _unexpected, has_audience=_no_audience
-            )
-        return Publisher(
-            CLUSTER,
-            self.id,
-            self.node.boots,
-            lambda: int(timeline.now),
-            observer.emit,
-            has_audience=lambda kind: kind not in UNSEEN,
-        )
+            return create(self.clock.wall_ms, _unexpected, has_audience=_no_audience)
+        return create(lambda: int(timeline.now), observer.emit, has_audience=lambda kind: kind not in UNSEEN)
 
     def _damage_reported(self, line: str) -> None:
         """Raise `Violation` if recovery reports damage although no bit was flipped."""
@@ -579,6 +589,8 @@ class Process:
         if not self.ended:
             self._reports.append(report)
             self.wake()
+        elif self.awaits_hooks and (event := self._scheduler.reported(decode(report), self.clock.now_ms())):
+            self.replica.placement.recorder.observe(event)
 
     def call_soon(self, action: Callable[[], object]) -> None:
         """Call `action` in the next turn, after the messages have been handled."""
@@ -679,7 +691,15 @@ class Process:
 
     def _handle_reports(self) -> None:
         while self._reports:
-            self.replica.guard_reported(decode(self._reports.popleft()))
+            report = self._reports.popleft()
+            if report["kind"] == "started":  # So the earlier guards have finished.
+                self._take_late_reports()
+            self.replica.guard_reported(decode(report))
+
+    def _take_late_reports(self) -> None:
+        """Tell the recorder what the guards of earlier processes have done alone."""
+        if late := self.node.event_file.take_late():
+            self.replica.placement.recorder.observe_late(late, self._earlier_life)
 
     def _handle_peers(self) -> int:
         """Handle queued messages of other nodes, and return their number."""

@@ -120,6 +120,7 @@ def _run_cluster(simulation: Simulation) -> Report:
     where = ""
     try:
         live(simulation, workload)
+        context.runs.check()
         judgement = _judge(simulation, workload)
         _judge_coordination(simulation, workload, judgement)
         if (second := disaster_plan(plan)) is not None:
@@ -221,6 +222,7 @@ def _run_beside(
     context = simulation.context
     try:
         other.run()
+        other.context.runs.check()
     finally:
         context.hits.update(other.context.hits)
         context.checker.checked.update(other.context.checker.checked)

@@ -65,6 +65,8 @@ INVARIANTS: Final = {
     "L14": "the job starts once its failed stop is repaired, or the operator has said that it is down",
     "V1": "Truth: the verdict is not OK while the service has been down, or in a crash loop, beyond a stated time",
     "V2": "No false alarm: a healthy job comes up, and the verdict of its steady cluster is OK",
+    "H1": "no run in the job's history outlasts its real one",
+    "H2": "no outage in the job's history is shorter than it was",
     "C1": "clients were told the results that the committed log gives, in the order of their requests",
     "C2": "the operations on each key are linearizable",
     "C3": "each acknowledged append is in its list once, and no failed one is",

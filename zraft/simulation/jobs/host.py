@@ -59,7 +59,7 @@ class JobGuard(SimulatedGuard):
 
     def _play(self, order: RunOrder) -> None:
         """Schedule what a hook does after its start. The leader hook behaves as the deployed `Version` says."""
-        self._stop_service()
+        self._end_model_run()
         if order["event"] != "leader":
             super()._play(order)
             return
@@ -69,6 +69,8 @@ class JobGuard(SimulatedGuard):
         continues = order["env"]["ZRAFT_REASON"] == "restart" and self.run is not None and self.run.has_succeeded
         run = self.run = Run(version, self._context.now, is_reachable, continues=continues)
         self.service.runs.append(run)
+        assert self._real_run is not None, "the leader hook has started"
+        self._real_run.unready_ms = version.start_ms
         if version.crash_ms < inf and version.exit_code == 0 and setup.mode == "service":
             self._after(version.crash_ms, lambda: self._exit_with_0(order, run))
         elif version.crash_ms < inf:
@@ -97,7 +99,7 @@ class JobGuard(SimulatedGuard):
         """Let a service exit with 0. End its helper as the keeper would, unless the helper counts as a daemon."""
         if not self._runs(order):
             return
-        self._stop_service()
+        self._end_model_run()
         has_helper = run.version.leaves_helper
         lasted_ms = self._lasted_ms
         is_daemon = has_helper and lasted_ms < order.get("daemon_within_ms", inf)
@@ -111,7 +113,8 @@ class JobGuard(SimulatedGuard):
                 self._report_from_holder(order, {"kind": "left", "pids": [2]})
         elif has_helper:
             self._report({"kind": "exited", "seq": order["seq"], "exit_code": 0, "duration_ms": lasted_ms, "left": [2]})
-        if not is_daemon:
+        if not is_daemon:  # Otherwise only a check can tell that the service is gone, as if it hung.
+            self._end_real_run()
             self._after(HELPER_ENDS_MS if has_helper else 0.0, lambda: self._ended(order, "exit", 0))
 
     def _finish(self, order: RunOrder, run: Run) -> None:
@@ -148,7 +151,12 @@ class JobGuard(SimulatedGuard):
         self._report({"kind": "output", "seq": order["seq"], "stream": "stdout", "line": line, "holder": report})
 
     def _stop_service(self) -> None:
-        """Record that the service has ended. A follower hook runs right after each leader hook, and also ends it."""
+        """Record that the service has ended by itself."""
+        self._end_model_run()
+        self._end_real_run()
+
+    def _end_model_run(self) -> None:
+        """End the model's run. A follower hook runs right after each leader hook, and also ends it."""
         if self.run is not None:
             self.run.ended_at = min(self.run.ended_at, self._context.now)
 
