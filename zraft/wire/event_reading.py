@@ -91,4 +91,4 @@ def is_output(body: object) -> bool:
 
 def is_recorded(event: Event) -> bool:
     """Return whether the event belongs in the event file. The output of hooks does not, because the log has it."""
-    return event.kind in RECORDED and not is_output(body_of(event))
+    return event.kind in RECORDED and not (event.kind == "hook" and is_output(body_of(event)))
