@@ -1,12 +1,16 @@
 """No run in the job's history outlasts its real one (H1), and no outage is shorter than it was (H2)."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.simulation.job_trials import started
 from tests.simulation.serving_cluster import serving
 from zraft.admin.job.history import job_runs
 from zraft.replica.job.run_recorder import RunRecorder
 from zraft.replica.job.witness import Witness
+from zraft.simulation.plan import draw
+from zraft.simulation.run import run
+from zraft.simulation.run_checker import RunChecker
 from zraft.simulation.violation import Violation
 
 
@@ -93,3 +97,10 @@ def test_freeze_within_the_grace_period_counts_only_if_the_job_has_run(mode, is_
     cluster.run_for(20_000)
     cluster.context.runs.check()
     assert history(cluster)[0].is_estimated is is_host_frozen
+
+
+def test_each_cluster_of_a_seed_has_its_history_checked(monkeypatch):
+    checked = []
+    monkeypatch.setattr(RunChecker, "check", lambda checker: checked.append(id(checker)))
+    assert not run(replace(draw(0), faults={"failed_stop": 1e12}, events=200)).violation
+    assert len(set(checked)) == 2
