@@ -191,6 +191,17 @@ def test_cluster_without_a_job_has_no_runs():
     assert runs_of([script(2, "started", is_bundled=True), script(3, "ended", exit_code=0, is_bundled=True)]) == []
 
 
+def test_transfer_that_has_failed_after_the_end_was_a_restart():
+    runs = runs_of([*START, script(5, "killed", reason="finish", planned_stop="transfer"), script(6, "started", seq=2)])
+    assert why_ended(runs[0]) == "restarted, since a leadership transfer was called off"
+
+
+def test_daemon_that_is_killed_after_its_cleanup_has_begun_is_marked():
+    cleanup = script(5, "started", event="follower", seq=2)
+    (ended,) = runs_of([*START, cleanup, script(9, "killed", reason="end", needed_sigkill=True)])
+    assert (ended.until_ms, ended.needed_sigkill) == (5_000, True)
+
+
 def test_restart_is_no_move():
     runs = runs_of([*START, script(5, "killed", reason="replaced"), script(6, "started", seq=2)])
     assert [each.ending for each in runs] == [Ending.RESTART, ""]

@@ -79,7 +79,7 @@ def test_shell_lists_its_attempts(zraft_client):
     inside = json.loads(zraft("once", "b", "--", sys.executable, "-m", "zraft", "once", "--list", "b", "--json"))
     assert [(each["name"], each["result"], each["attempts"]) for each in inside] == [("b", "running", 1)]
     _, failed, succeeded = zraft("once", "--list").splitlines()
-    assert failed.endswith("failed (exit code 37), 2 attempts") and succeeded.endswith(" s     succeeded")
+    assert failed.endswith("failed (exit code 37), 2 attempts") and succeeded.split()[-2:] == ["s", "succeeded"]
 
 
 def test_slots_are_given_in_order_and_the_lowest_free_one_first(zraft_client):

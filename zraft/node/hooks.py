@@ -297,7 +297,8 @@ class Scripts(msgspec.Struct):
         """Publish the end of the runs whose guard can no longer report it."""
         for event in self._running.values():
             end = replace(event, state=HookState.KILLED, reason=ExitReason.GUARD_DIED, at_ms=at_ms)
-            self.publisher.publish(self.scheduler.stop_progress.with_cause(end))
+            end = self.scheduler.stop_progress.with_cause(end)
+            self.publisher.publish(end)
             self.replica.placement.recorder.observe(end)
 
     def _publish_late_reports(self, *, awaits_success: bool = False) -> None:

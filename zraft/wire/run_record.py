@@ -57,6 +57,6 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.term, self.seq, self.started_ms
 
     @property
-    def knowledge(self) -> tuple[bool, bool, int, bool]:
+    def knowledge(self) -> tuple[bool, bool, int, bool, bool]:
         """Of two copies of a record, the one with the higher value is the newer."""
-        return self.is_over, bool(self.ending), self.until_ms, self.ready_ms is not None
+        return self.is_over, bool(self.ending), self.until_ms, self.ready_ms is not None, self.needed_sigkill

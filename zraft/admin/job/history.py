@@ -28,6 +28,7 @@ from zraft.wire.event_types import ASSUMED, HookEvent, HookState, JobChange, Job
 from zraft.wire.readiness import LOOP_RUN_MS, LOOP_RUNS, READY_AFTER_MS
 from zraft.wire.requests import Status
 from zraft.wire.run_record import RunKey, RunRecord
+from zraft.wire.script_lease import StopCause
 
 SKEW_MS_MIN = 1_000
 """A smaller difference between two clocks cannot be told from the time that a message takes."""
@@ -35,6 +36,13 @@ FAILURES = (Ending.CRASH, Ending.CANNOT_START, Ending.CHECK_FAILED)
 _KINDS = ("run", "hook", "job", "transfer", "log")
 """An event file has a `log` event only in place of events that could not be written."""
 _ENDS = (HookState.ENDED, HookState.KILLED)
+_LAPSED: dict[str, str] = {
+    Ending.UNKNOWN: "",
+    Ending.TRANSFER: StopCause.TRANSFER,
+    Ending.DRAIN: StopCause.DRAIN,
+    Ending.FAILBACK: StopCause.FAILBACK,
+}
+"""If the next run has the same term, these endings were a restart, since this plan was called off after the end."""
 _Copies = dict[RunKey, list[tuple[NodeId, RunRecord]]]
 """The copies of each record, each with the node that has written it."""
 
@@ -164,8 +172,9 @@ def _with_gap(run: JobRun, following: JobRun, skew_ms: int | None) -> JobRun:
     gap_ms = max(0, following.started_ms - correction_ms - run.until_ms)
     start_ms = (following.ready_ms or following.started_ms) - following.started_ms
     down_ms = gap_ms + start_ms + (run.duration_ms if run.ready_ms is None else 0)
-    is_restart = run.ending == Ending.UNKNOWN and run.term == following.term
-    ending = Ending.RESTART if is_restart else run.ending or Ending.HOST_LOST
+    if run.term == following.term and run.ending in _LAPSED:
+        run = replace(run, ending=Ending.RESTART, lapsed_plan=_LAPSED[run.ending])
+    ending = run.ending or Ending.HOST_LOST
     return replace(run, ending=ending, gap_ms=gap_ms, down_ms=down_ms, is_skew_unknown=skew_ms is None)
 
 

@@ -82,6 +82,8 @@ class OwnRuns:
             self._started(event, at_ms, is_open=is_open)
         elif is_open and (end := ScriptExit.of_event(event)):
             self._exited(event, end, at_ms)
+        elif event.needed_sigkill and self.newest and self.newest[-1].key[:2] == (event.term, event.seq):
+            self.change(needed_sigkill=True)  # A daemon is ended only after the cleanup has begun.
 
     def _started(self, event: HookEvent, at_ms: int, *, is_open: bool) -> None:
         exited_ms = self._exited_ms

@@ -86,6 +86,6 @@ class Witness:
         self.due_at = inf
 
 
-def _news(run: RunRecord) -> tuple[bool, str, bool, int]:
+def _news(run: RunRecord) -> tuple[bool, str, bool, bool, int]:
     """Return the part of a record whose change is worth an event."""
-    return run.is_over, run.ending, run.ready_ms is None, run.until_ms // REWRITE_MS
+    return run.is_over, run.ending, run.ready_ms is None, run.needed_sigkill, run.until_ms // REWRITE_MS
