@@ -49,6 +49,11 @@ def test_host_that_returns_without_an_end_adds_its_cause_to_the_best_bound():
     assert rows([LOST, NEXT, own])[0] == "a | >66 s | <32 s | a died or was killed"
 
 
+def test_frozen_host_that_returns_does_not_erase_its_outage():
+    thawed = copy("a", "a", 1, 10, 120, ending="cut_off", is_over=True)
+    assert rows([LOST, NEXT, thawed])[0] == "a | >66 s | <32 s | host lost"
+
+
 def test_election_makes_no_run():
     assert runs_of([event("a", 1, "candidacy", outcome="won"), event("b", 1, "role", leader="a")]) == []
 

@@ -204,6 +204,23 @@ def test_outage_that_began_before_the_first_message_has_its_length_too():
     assert messages.next(MOVED).endswith("(n1 shut down); down for 12 min.")
 
 
+def test_run_of_which_no_record_is_left_is_not_told_as_an_outage():
+    messages = Messages(lambda: [run("n3", 1, 0, 9, Ending.NODE_DIED, down_ms=25_000), run("n2", 3)])
+    messages.next(seen("OK", "n1", term=2))
+    assert messages.next(seen("OK", "n2", term=3)) == "OK  The job runs on n2."
+
+
+def test_silence_of_all_nodes_is_said_once():
+    assert Messages(list).next(sight_of(dict.fromkeys(("n1", "n2")), {})) == "NO LEADER  No node answers."
+
+
+def test_outage_whose_message_was_held_back_is_not_lost():
+    runs = [run("n1", 1, 0, 99, Ending.CRASH, down_ms=16_000), run("n3", 2, 0, 99, Ending.DRAIN, down_ms=200)]
+    messages = Messages(lambda: [*runs, run("n2", 3)])
+    messages.next(WELL)
+    assert messages.next(seen("OK", "n2", term=3)).endswith("(n3 was drained); down for 0.2 s, and for 16 s before.")
+
+
 def test_recovery_in_place_is_told_once():
     messages = Messages(lambda: [run("n1", 1, 0, 9, Ending.CHECK_FAILED, down_ms=30_000), run("n1", 1, 39)])
     failing = seen("FAILING", "n1", Stage.DOWN)._replace(problem="the health check fails on n1")

@@ -7,6 +7,7 @@ from tests.job.history_events import runs_of
 from tests.replica.virtual_environment import Clock
 from tests.replica.virtual_service import FAILS, Service
 from zraft.admin.job.run_words import why_ended
+from zraft.cli.job.history import table
 from zraft.config.job.definition import Mode
 from zraft.job.state.own_runs import OwnRuns
 from zraft.monitor.timeline import happenings
@@ -181,11 +182,24 @@ def test_failing_check_is_an_outage_although_the_job_stays():
     job = Job(10, 0, 0)
     job["n1"].set_check(**FAILS)
     job.run(30_000)
+    _, lines = table(runs_of(job.events_of(), job.statuses()))
+    assert lines[-1].cells[-1] == "(still running); its health check fails"
     job["n1"].set_check()
     job.run(2_000)
     failed, recovered = job.runs("n2")
     assert (why_ended(failed), recovered.is_running) == ("health check failed (exit code 1)", True)
     assert failed.down_ms == pytest.approx(30_000, abs=100)
+
+
+def test_outage_begins_when_the_check_has_last_passed():
+    job = Job()
+    passed_at = job.now
+    job.run(2_000)
+    job["n1"].set_check(passed_at=passed_at)
+    job.run(2_000)
+    job["n1"].set_check(passed_at=passed_at, **FAILS)
+    job.moves()
+    assert 4_000 <= job.runs()[0].gap_ms <= 5_000
 
 
 def test_run_outlasts_the_leadership_in_a_pause():

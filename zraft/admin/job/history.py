@@ -20,6 +20,7 @@ from zraft.client.transport.status import refreshed
 from zraft.client.transport.topology import Topology
 from zraft.config import Config
 from zraft.job.state.own_runs import OwnRuns
+from zraft.job.state.runs import is_service_down
 from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
 from zraft.wire.endings import Ending
@@ -43,8 +44,8 @@ _LAPSED: dict[str, str] = {
     Ending.FAILBACK: StopCause.FAILBACK,
 }
 """If the next run has the same term, these endings were a restart, since this plan was called off after the end."""
-_Copies = dict[RunKey, list[tuple[NodeId, RunRecord]]]
-"""The copies of each record, each with the node that has written it."""
+_Copy = tuple[NodeId, RunRecord]
+"""A record, after the node that has written it."""
 
 
 class JobRun(RunRecord, frozen=True, kw_only=True):
@@ -113,7 +114,7 @@ def job_runs(events: Sequence[Decoded], statuses: Mapping[NodeId, Status | None]
 
     The `statuses` must be newer than the events. Without them, a last run without an end is taken to be running.
     """
-    copies: _Copies = defaultdict(list)
+    copies: dict[RunKey, list[_Copy]] = defaultdict(list)
     for event, body in events:
         if isinstance(body, RunRecord):
             copies[body.key].append((event.node, body))
@@ -124,7 +125,7 @@ def job_runs(events: Sequence[Decoded], statuses: Mapping[NodeId, Status | None]
         copies[record.key].append((record.node, record))
     runs = [_best(copies[key]) for key in sorted(copies)]
     for at, following in enumerate(runs[1:]):
-        runs[at] = _with_gap(runs[at], following, _skew_ms(copies[runs[at].key], copies[following.key]))
+        runs[at] = _with_gap(runs[at], copies[runs[at].key], following, copies[following.key])
     if runs and not runs[-1].is_over and runs[-1].ending in ("", Ending.UNKNOWN):
         runs[-1] = _as_it_is_now(runs[-1], statuses)
     return _with_other_events(runs, events)
@@ -149,14 +150,14 @@ def _of_old_files(events: Iterable[Decoded], recorded: set[Term]) -> Iterator[Ru
         yield replace(run, ending=run.ending or Ending.UNKNOWN, ready_ms=run.started_ms if is_ready else None)
 
 
-def _best(copies: Sequence[tuple[NodeId, RunRecord]]) -> JobRun:
+def _best(copies: Sequence[_Copy]) -> JobRun:
     """Return a run by its newest copy. Its own node knows best why it has ended, but others may have seen it longer."""
     _, record = max(copies, key=lambda each: (each[1].is_over, each[1].until_ms, each[1].knowledge))
     _, explained = max(copies, key=lambda each: (each[1].knowledge[:2], each[0] == record.node))
     return JobRun(**asdict(replace(record, ending=explained.ending, detail=explained.detail)))
 
 
-def _skew_ms(earlier: Sequence[tuple[NodeId, RunRecord]], later: Sequence[tuple[NodeId, RunRecord]]) -> int | None:
+def _skew_ms(earlier: Sequence[_Copy], later: Sequence[_Copy]) -> int | None:
     """Return how far the clock of the later run is ahead of that of the earlier, by the nodes that have read both."""
     first, second = (
         {writer: copy.skew_ms for writer, copy in copies if copy.skew_ms is not None} | {copies[0][1].node: 0}
@@ -166,10 +167,15 @@ def _skew_ms(earlier: Sequence[tuple[NodeId, RunRecord]], later: Sequence[tuple[
     return found[(len(found) - 1) // 2] if found else None
 
 
-def _with_gap(run: JobRun, following: JobRun, skew_ms: int | None) -> JobRun:
+def _with_gap(run: JobRun, copies: Sequence[_Copy], following: JobRun, next_copies: Sequence[_Copy]) -> JobRun:
     """Add the time until the `following` run. If a node has not said how its run ended, it was lost."""
-    correction_ms = skew_ms if skew_ms is not None and abs(skew_ms) > SKEW_MS_MIN else 0
-    gap_ms = max(0, following.started_ms - correction_ms - run.until_ms)
+    skew_ms = _skew_ms(copies, next_copies)
+    next_ms = following.started_ms - (skew_ms if skew_ms is not None and abs(skew_ms) > SKEW_MS_MIN else 0)
+    if skew_ms is not None and run.until_ms > next_ms + SKEW_MS_MIN:
+        # Its host was frozen, and has ended the job only after the thaw. So the run counts as long as it was seen.
+        seen_ms = max((copy.until_ms for _, copy in copies if copy.until_ms <= next_ms), default=run.started_ms)
+        run = replace(run, until_ms=seen_ms, is_over=False, ending=Ending.HOST_LOST)
+    gap_ms = max(0, next_ms - run.until_ms)
     start_ms = (following.ready_ms or following.started_ms) - following.started_ms
     down_ms = gap_ms + start_ms + (run.duration_ms if run.ready_ms is None else 0)
     if run.term == following.term and run.ending in _LAPSED:
@@ -187,7 +193,7 @@ def _as_it_is_now(run: JobRun, statuses: Mapping[NodeId, Status | None] | None) 
         leaders = {each.leader for each in statuses.values() if each}
         return replace(run, ending=Ending.HOST_LOST if leaders and run.node not in leaders else "")
     if status.condition.own_runs:
-        return replace(run, is_running=True)
+        return replace(run, is_running=True, detail="its health check fails" if is_service_down(status) else "")
     if status.condition.is_holder and status.script:  # A node of 0.22.
         return replace(run, ending="", is_running=True, until_ms=run.until_ms + status.script.ago_ms)
     return replace(run, ending=run.ending or Ending.HOST_LOST)

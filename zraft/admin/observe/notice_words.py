@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from zraft.admin.job.history import JobRun, outage_before_last
-from zraft.admin.job.run_words import down_for, why_moved
+from zraft.admin.job.run_words import cause, down_for, why_moved
 from zraft.admin.observe.findings import Level
 from zraft.admin.observe.notices import Sight, Stage
 from zraft.discovery.hostnames import with_hosts
@@ -23,6 +23,8 @@ from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
 from zraft.wire.endings import Ending
 from zraft.wire.run_record import RunKey
+
+_PLANNED = (Ending.RESTART, Ending.CHANGED, Ending.RECYCLED)
 
 
 class _Told(NamedTuple):
@@ -79,19 +81,33 @@ class Messages:
         runs = self._read_runs()
         numbers = [run.key[:2] for run in runs]
         told = max((each for each in numbers if each <= told_run), default=(0, 0))
-        outage = outage_before_last(runs[bisect_left(numbers, told) :])
-        if not outage or runs[-1].node != sight.node or runs[-1].key == told_end:
+        untold = runs[bisect_left(numbers, told) :]
+        outage = outage_before_last(untold)
+        is_unrecorded = told[0] != told_run[0]  # As on a lost host with 0.22. Its time was no outage.
+        if is_unrecorded or not outage or runs[-1].node != sight.node or runs[-1].key == told_end:
             return ""
         self._told = self._told._replace(outage_end=runs[-1].key)
         first, *failed = outage
         # A restart that has worked may be weeks old, so it is left out of a message that has another reason.
-        is_planned = first.ending in (Ending.RESTART, Ending.CHANGED, Ending.RECYCLED) and first.node == sight.node
+        is_planned = first.ending in _PLANNED and first.node == sight.node
         if is_planned and last.stage is Stage.WORKS and not last.problem and sight.is_news_after(last):
             return ""
         way = f"is back on {sight.node}" if first.node == sight.node else f"moved from {first.node} to {sight.node}"
-        noun = "run" if len(failed) == 1 else "runs"
-        then = f", then {len(failed):,} failed {noun}" if failed else ""
-        return f"the job {way} ({why_moved(first)}{then}); {down_for(outage)}"
+        # The rate limit may have held back the message on an earlier outage.
+        earlier = [
+            run
+            for run in untold[: -len(outage) - 1]
+            if run.ending not in _PLANNED and (told_end is None or run.key >= told_end)
+        ]
+        more = f", and {down_for(earlier).removeprefix('down ')} before" if earlier and told_run != (0, 0) else ""
+        return f"the job {way} ({why_moved(first)}{_then(failed)}); {down_for(outage)}{more}"
+
+
+def _then(runs: Sequence[JobRun]) -> str:
+    """Return what became of the runs that did not end an outage."""
+    if len(runs) == 1:
+        return f", then {cause(runs[0])}"
+    return f", then {len(runs):,} failed runs" if runs else ""
 
 
 def _last_seen(runs: Sequence[JobRun]) -> str:
@@ -106,11 +122,12 @@ def _last_seen(runs: Sequence[JobRun]) -> str:
 def _about_rest(sight: Sight, problem: str) -> str:
     """Return one sentence on what is wrong with the cluster, the job and single nodes; empty if nothing is."""
     faulty = sight.faulty
-    cause = "" if faulty.down and sight.verdict.level is Level.NO_LEADER else sight.verdict.cause
-    down = sorted(node for node in faulty.down if not _names(cause, node))
+    is_said = faulty.down or sight.verdict.cause == "No node answers"
+    worst = "" if is_said and sight.verdict.level is Level.NO_LEADER else sight.verdict.cause
+    down = sorted(node for node in faulty.down if not _names(worst, node))
     clauses = (
-        cause,
-        problem if cause else capitalized(problem),
+        worst,
+        problem if worst else capitalized(problem),
         f"{are(down)} down" if down else "",
         f"{are(sorted(faulty.unfit))} unfit" if faulty.unfit else "",
         f"{listed(sorted(faulty.unrecorded))} cannot write logs or events" if faulty.unrecorded else "",

@@ -130,6 +130,7 @@ def _reason(row: Sequence[JobRun]) -> str:
         text = "(no end recorded)"
     restarts = sum(each.restarts for each in row)
     remarks = {
+        run.detail: run.is_running and run.detail,
         f"recycled itself {'once' if restarts == 1 else f'{restarts:,} times'}": restarts,
         "" if run.power_off is None else run.power_off.text: run.power_off,
         "assumed stopped by command": run.assumed_stopped,

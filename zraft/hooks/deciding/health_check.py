@@ -154,6 +154,8 @@ class CheckResult(NamedTuple):
     """The longest time until the next run has started and ended; 0 without a check."""
     passed_after_start: float = inf
     """A count: the `CheckContext.job_starts` with which the newest passed run of the check had started."""
+    passed_at: float = inf
+    """If the newest run has failed: when the last one that passed has ended, by the node's monotonic clock."""
 
     @property
     def has_passed(self) -> bool:
@@ -345,6 +347,7 @@ class CheckState:
             passed_after_loss=self._lost_run_at_pass,
             round_ms=max(self._settings.interval_ms, self._settings.timeout_ms) + self._settings.timeout_ms,
             passed_after_start=self._job_starts_at_pass,
+            passed_at=self._passed_at if self._confirmed_run < 0 else inf,
         )
 
     def observe(self, context: CheckContext, now_ms: float) -> None:

@@ -134,7 +134,13 @@ class RunRecorder:
             self.own.change(ready_ms=max(since_ms, self.own.newest[-1].started_ms))
         if course.readiness is not Readiness.STARTING:
             self._check_failure = check.failure if course.readiness is Readiness.FAILED else ""
-        self.own.seen(wall_ms, is_up=self._is_up() and not self._check_failure)
+        ready_ms = self.own.newest[-1].ready_ms
+        fails_check = ready_ms is not None and bool(self._check_failure or check.passed_at < inf)
+        was_up = self.own.is_up
+        self.own.seen(wall_ms, is_up=self._is_up() and not fails_check)
+        if ready_ms is not None and was_up and check.passed_at < inf:
+            # The job is given up only after several failures, but it may have hung ever since the check last passed.
+            self.own.change(until_ms=max(ready_ms, wall_ms - round(self._clock.now_ms() - check.passed_at)))
 
     @property
     def _unseen_ms_max(self) -> int:
