@@ -248,7 +248,7 @@ class _Trial:
 
     def _connect(self, node: virtual_cluster.VirtualNode) -> None:
         """Let the reports of the guard take the way that they take in a node's process."""
-        replica = SimpleNamespace(guard_reported=node.replica.guard_reported)
+        replica = SimpleNamespace(guard_reported=node.replica.guard_reported, placement=node.replica.placement)
         self._scripts[node.id] = Scripts(replica, node.scheduler, None, node.publisher, self._directory)
         node.replica.guard_reported = partial(self._reported, node)
         node.guard.reports_starts = True
