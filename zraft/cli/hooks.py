@@ -42,6 +42,7 @@ from zraft.config.job.job_record import JobRecord
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
 from zraft.hooks.checking.host_loss import power_off_ms
+from zraft.hooks.checking.manager_check import service_fault
 from zraft.hooks.deciding.guarantee import parts, waits_ms
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.job.checking.shell_check import check_commands
@@ -94,6 +95,8 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     written = config_to_check(config_file)
     found = with_bundled(written)  # As a node does: zraft's own sample hooks replace copies of them that cannot run.
     mistakes, warnings = check_hooks(found)
+    if not mistakes and (fault := service_fault(found)):
+        mistakes.append(f"hooks.managed: {fault}")
     if not mistakes:
         _, command_warnings = check_commands(found)
         warnings += command_warnings

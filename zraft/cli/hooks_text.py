@@ -55,7 +55,8 @@ def _fields(config: Config, job: Job, settings: HookSettings) -> Iterator[Field]
         hook = job.scripts.get(event)
         if isinstance(hook, Hook):
             program = settings.programs[event]
-            yield name_in(job, event), command_text(hook)
+            is_supplied = event == "follower" and hook.managed is not None
+            yield name_in(job, event), "kills what is left of the service" if is_supplied else command_text(hook)
             yield "", ", ".join(_rules(config, event, settings))
             directory = None if shared_directory else program.cwd
             if details := [*_surroundings(hook, directory), *_signals(hook, program)]:

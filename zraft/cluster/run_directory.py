@@ -28,6 +28,7 @@ from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
 from zraft.config.job.hook_list import as_written
 from zraft.config.job.job_record import JOB_RECORD
+from zraft.config.job.managed import without_supplied
 from zraft.config.machine_list import Choice
 from zraft.config.node_list import NUMBERED, read_node_names
 from zraft.config.places import LOCK, run_directory
@@ -324,7 +325,7 @@ def _configuration(names: tuple[NodeId, ...], cluster_id: str, edit: JobEdit, fi
 def places_and_scripts(edit: JobEdit, file: Path) -> list[str]:
     """Return the last lines of the configuration in a run directory: its directories, control socket and hooks."""
     job = edit.apply(Job.of(Hooks()))
-    given = job.scripts
+    given = without_supplied(job).scripts
     waits_for_lease = job.on_power_off_failure == "wait"
     lines = [
         "storage:",
@@ -334,15 +335,17 @@ def places_and_scripts(edit: JobEdit, file: Path) -> list[str]:
         "supervisor:",
         f"  control: {_CONTROL}",
         "# Without entries here, `zraft cluster up` runs the scripts that come with zraft; /usr/bin/true does nothing.",
-        "hooks:" if given or edit.grace_s or job.stop_grace_ms or waits_for_lease else "# hooks:",
+        "hooks:" if job.scripts or edit.grace_s or job.stop_grace_ms or waits_for_lease else "# hooks:",
     ]
+    if job.managed:
+        lines.append(f"  managed: {in_one_line(job.managed)}")
     if edit.grace_s:
         lines.append(f"  grace_ms: {job.grace_ms}")
     if job.stop_grace_ms:
         lines.append(f"  stop_grace_ms: {job.stop_grace_ms}")
     if waits_for_lease:
         lines.append("  on_power_off_failure: wait")
-    for event in dict.fromkeys(("leader", "follower", *given)):
+    for event in given if job.managed else dict.fromkeys(("leader", "follower", *given)):
         if event in given:
             lines.append(f"  {event}: {in_one_line(as_written(given[event], file))}")
         else:

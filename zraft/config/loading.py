@@ -69,6 +69,7 @@ def load(
     additions = Additions.of(env)  # The flags and defaults that ``zraft cluster up`` passes to its nodes.
     warnings = _put_environment(settings, env)
     _put_overrides(settings, overrides or {})
+    settings.supply_hooks()
     additions.put_flags(settings)
     is_unreadable = document.value is None and document.mistakes
     if "nodes" not in settings.sources and not is_unreadable and settings.values["discovery.dns"] is None:
@@ -109,6 +110,7 @@ def load_file_alone(path: str, text: str | None = None) -> Config:
     """
     text = read_text(Path(path), "the configuration") if text is None else text
     settings = _of_document(read(text), path, FileBase(path))
+    settings.supply_hooks()
     if settings.mistakes:
         raise ConfigError(*_truncate(settings.mistakes))
     return settings.config(path, tuple(validation.mistakes(settings)))  # Variables may resolve these conflicts.

@@ -17,8 +17,20 @@ import msgspec
 
 from zraft.config import endpoints
 from zraft.config.environment import PREFIX, nearest
+from zraft.config.job.definition import Job
+from zraft.config.job.managed import with_supplied
 from zraft.config.project_paths import Base
-from zraft.config.schema import OPTIONS, PROGRAMS, SECTIONS, Config, HookCheck, HookProgram, Node, OnFollowerFailure
+from zraft.config.schema import (
+    OPTIONS,
+    PROGRAMS,
+    SECTIONS,
+    Config,
+    HookCheck,
+    HookProgram,
+    Hooks,
+    Node,
+    OnFollowerFailure,
+)
 from zraft.config.typos import is_misplaced, may_affect_connection
 from zraft.config.yaml_reader import Place, missing_space, read
 from zraft.keys import is_secret
@@ -37,6 +49,10 @@ _DOTTED = r"[^\W\d]\w*(?:\.[^\W\d]\w*)*"
 CLASS_PATH = re.compile(f"{_DOTTED}:{_DOTTED}")
 _CHECK = "hooks.check"
 _LEADER = "hooks.leader"
+_MANAGED = "hooks.managed"
+_SUPPLIED = (_LEADER, "hooks.follower")
+"""The hooks that need no command beside `_MANAGED`."""
+_NO_RUN = "run: missing; name the program, and its arguments if it needs any"
 PROGRAM_KEYS = frozenset(f"hooks.{event}" for event in PROGRAMS)
 """Options whose value is a program."""
 _ON_FAILURE: dict[str, Any] = {
@@ -178,6 +194,24 @@ class Settings:
         if not document.mistakes:
             put = self.put_nodes if key == "nodes" else self.put_machines
             put(document.value, layer)
+
+    @property
+    def job(self) -> Job:
+        """The job in the values. Setting it replaces all values under ``hooks``."""
+        return Job.of(Hooks(**{name: self.values[f"hooks.{name}"] for name in Hooks.__struct_fields__}))
+
+    @job.setter
+    def job(self, job: Job) -> None:
+        self.values |= {f"hooks.{name}": value for name, value in msgspec.structs.asdict(job.hooks()).items()}
+
+    def supply_hooks(self) -> None:
+        """Add the hooks of a managed service. Without one, a hook that lacks a command is a mistake."""
+        if self.values[_MANAGED] is not None:
+            self.job = with_supplied(self.job)
+        for key in _SUPPLIED:
+            if isinstance(hook := self.values[key], HookProgram) and not hook.run:
+                self.mistakes.append(f"{self.sources[key]}: {key}: {_NO_RUN}")
+                self.values[key] = None
 
     def config(self, path: str, warnings: tuple[str, ...], warning_keys: tuple[str, ...] = ()) -> Config:
         """Return the configuration; call this only if there are no mistakes but `ignorable` ones."""
@@ -346,12 +380,12 @@ class _ProgramReader:
         unknown = [name for name in content if name not in self._fields]
         for name in unknown:
             self._refuse((name,), f"no such key{nearest(name, self._fields)}; correct or remove it")
-        if "run" not in content:
-            self._refuse((), "run: missing; name the program, and its arguments if it needs any")
+        if "run" not in content and (unknown or self._key not in _SUPPLIED):  # For those, `supply_hooks` decides.
+            self._refuse((), _NO_RUN)
         if unknown and not any(map(is_misplaced, unknown)):
             self._ignorable = tuple(self._mistakes)  # The misspelt key may be `run`.
         values = {name: self._read_field(name, value) for name, value in content.items() if name in self._fields}
-        return INVALID if len(self._mistakes) > len(unknown) else self._kind(**values)
+        return INVALID if len(self._mistakes) > len(unknown) else self._kind(**{"run": (), **values})
 
     def _read_field(self, name: str, value: Any) -> Any:
         self._sources[f"{self._key}.{name}"] = self._at(name)

@@ -13,11 +13,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from msgspec.structs import asdict
-
-from zraft.config.job.definition import Job, settings_in
+from zraft.config.job.definition import settings_in
 from zraft.config.job.edit import FLAGS, NONE, JobEdit, TypedLine
-from zraft.config.schema import Hooks
 from zraft.config.settings import Settings
 
 VARIABLE = "_ZRAFT_UP"
@@ -119,9 +116,9 @@ class Additions(NamedTuple):
         if not self.flags:
             return
         edit = edit_of(self.flags, self.directory)
-        before = Job.of(Hooks(**{name: settings.values[f"hooks.{name}"] for name in Hooks.__struct_fields__}))
+        before = settings.job
         job = edit.apply(before)
-        settings.values |= {f"hooks.{name}": value for name, value in asdict(job.hooks()).items()}
+        settings.job = job
         for key, step in self.flags.items():
             flag = edit.flag_of(step.field)
             place = "hooks.check" if step.field == "leader_check" else key

@@ -10,9 +10,11 @@ from collections.abc import Iterator, Mapping
 from typing import Any, get_args
 
 from zraft.config import endpoints
+from zraft.config.job import managed
 from zraft.config.schema import HookProgram, Level
 from zraft.config.settings import Settings
 from zraft.keys import read_key
+from zraft.managed.command_line import split
 
 LEVELS = get_args(Level)
 RATIO_MIN = 5
@@ -26,6 +28,7 @@ _LOWER = "election.timeout_lower_ms"
 _CONTROL = "supervisor.control"
 _YIELD = "hooks.yield_after_ms"
 _GRACE = "hooks.grace_ms"
+_MANAGED = "hooks.managed"
 _POWER_OFF = "hooks.power_off"
 _STOP_GRACE = "hooks.stop_grace_ms"
 
@@ -53,6 +56,7 @@ def conflicts(settings: Settings) -> Iterator[str]:
     yield from _hooks(settings)
     yield from _stop_grace(settings)
     yield from _power_off(settings)
+    yield from _managed(settings)
 
 
 def warnings(settings: Settings) -> Iterator[tuple[str, str]]:
@@ -203,6 +207,19 @@ def _stop_grace(settings: Settings) -> Iterator[str]:
             f"{place}: {stop_grace_ms / 1_000:.8g} s is below the grace period of {grace_ms / 1_000:.8g} s ({grace});"
             f" raise the stop grace, lower the grace period, or {removal}"
         )
+
+
+def _managed(settings: Settings) -> Iterator[str]:
+    if (service := settings.values[_MANAGED]) is None:
+        return
+    try:
+        split(service, "n1")
+    except ValueError as error:
+        yield f"{settings.origins.get(_MANAGED) or f'{settings.sources[_MANAGED]}: {_MANAGED}'}: {error}"
+    for name, why in managed.conflicts(settings.job):
+        key = f"hooks.{name}"
+        place = settings.origins.get(key) or f"{settings.sources.get(key, settings.sources[_MANAGED])}: {key}"
+        yield f"{place}: does not go with the managed service {service}, since {why}; remove one of them"
 
 
 def _power_off(settings: Settings) -> Iterator[str]:

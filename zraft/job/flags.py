@@ -16,6 +16,7 @@ from zraft.config.up_options import Step
 from zraft.errors import ConfigError
 from zraft.job.checking.shell_check import with_exec
 from zraft.job.shell_words import exec_line, is_plain_word
+from zraft.managed.command_line import split
 from zraft.text import duration_s
 
 _DAY_S = 86_400
@@ -43,6 +44,7 @@ def parse_flags(
     power_off: str | None = None,
     on_power_off_failure: str | None = None,
     cwd: str | None = None,
+    managed: str | None = None,
     job: Sequence[str] | None = None,
     run_directory: Path | None = None,
 ) -> JobEdit:
@@ -55,7 +57,10 @@ def parse_flags(
         raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one job")
     if check is not None and leader_check is not None:
         raise ConfigError("--check and --leader-check exclude each other: a node has one health check")
-    has_paths = any((job, leader, follower, check, leader_check, power_off, env_file, cwd))
+    if managed not in (None, NONE):
+        commands = {JOB: job, "--leader-script": leader, "--follower-script": follower}
+        _check_service(managed, [flag for flag, value in commands.items() if value is not None])
+    has_paths = any((managed, job, leader, follower, check, leader_check, power_off, env_file, cwd))
     shell_directory = typed_directory(run_directory) if has_paths else ""
     script_directory = shell_directory if cwd is None else _directory(cwd, shell_directory)
     if cwd is not None and os.path.realpath(script_directory) == os.path.realpath(shell_directory):
@@ -80,8 +85,20 @@ def parse_flags(
         power_off=None if power_off is None else _script(power_off, "--power-off-script", script_directory),
         on_power_off_failure=None if on_power_off_failure is None else _on_power_off_failure(on_power_off_failure),
         cwd=None if cwd is None else Path(script_directory),
+        managed=managed,
         directory=script_directory or None,
     ).with_implied()
+
+
+def _check_service(text: str, other_flags: Sequence[str]) -> None:
+    if other_flags:
+        raise ConfigError(
+            f"--managed and {other_flags[0]} exclude each other: zraft starts and stops the service itself"
+        )
+    try:
+        split(text, "n1")
+    except ValueError as error:
+        raise ConfigError(f"--managed: {error}") from None
 
 
 def as_words(edit: JobEdit) -> str:

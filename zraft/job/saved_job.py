@@ -7,11 +7,14 @@ from zraft.config import Config, read_env_file
 from zraft.config.job.definition import Check, Hook, Job
 from zraft.config.job.edit import NONE
 from zraft.config.job.job_record import JobRecord
+from zraft.config.job.managed import without_supplied
 from zraft.errors import ConfigError
 from zraft.job import compare
 from zraft.job.checking.job_shell import programs_named
-from zraft.job.compare import Values
+from zraft.job.compare import Values, part_of
 from zraft.job.shell_words import simple_commands
+
+_SUPPLIED = ("leader", "follower")
 
 
 class Difference(NamedTuple):
@@ -37,6 +40,10 @@ def values_of(settings: Config, record: JobRecord) -> Values:
             values[f"{event}.cwd"] = os.path.dirname(settings.path)
         elif name and name != "floating_ips":
             values[key] = sorted(value) if name == "env" else value
+    if job.managed is not None:  # The hooks that zraft supplies are left out.
+        written = compare.values_of(without_supplied(job))
+        values = {key: value for key, value in values.items() if key in written or part_of(key) not in _SUPPLIED}
+        values = {"managed": job.managed} | values
     if call := job.floating_ips:
         values["floating_ips"] = [*call.addresses]
     values["grace_ms"] = settings.hooks.grace_ms

@@ -19,6 +19,7 @@ from zraft.config.up_options import Additions, Step, edit_of, steps_of
 from zraft.job.hook_names import hook_name
 
 _NAMES = {
+    "managed": "managed service",
     "grace_s": "grace period in seconds",
     "stop_grace_s": "stop grace in seconds",
     "start_period_s": "start period in seconds",
@@ -113,9 +114,13 @@ def _losses(before: Job, after: Job, default_cwd: str) -> Iterator[str]:
     """
     for event, old in before.scripts.items():
         new = after.scripts.get(event)
+        if new is None and old.managed and event == "follower":
+            continue
         if new is None:
             variables = f", with env_file {old.env_file}," if old.env_file else ""
             yield f"{hook_name(event)}: {old}{variables} is no longer"
+            continue
+        if old.managed and new.managed and event == "follower":
             continue
         if old.command and (old.command.arguments or old.floating_ips) and new.argv != old.argv:
             yield f"{hook_name(event)}: {new} replaces {old}"

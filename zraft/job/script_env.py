@@ -134,7 +134,7 @@ class ScriptEnvironment(NamedTuple):
 def cleanup_directories(config: Config) -> tuple[str, ...]:
     """Return the directories of the user's follower and stop hooks, for those that are files with an absolute path."""
     job = Job.of(config.hooks)
-    commands = [each.command for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
+    commands = [each.command for each in (job.follower, job.stop) if each and bundled.is_own(each) and not each.managed]
     programs = [each.program for each in commands if isinstance(each, Arguments)]
     return tuple(os.path.dirname(each) for each in programs if os.path.isabs(each))
 

@@ -42,7 +42,7 @@ def set_line(settings: Config) -> SetLine:
         return SetLine(None, [])
     job = _spelled_out(saved, os.path.dirname(settings.path))
     edit = _scripts(job)
-    if saved.leader.command is not None and edit.leader is None:
+    if saved.leader.command is not None and edit.leader is None and saved.managed is None:
         return SetLine(None, ["leader"])
     edit = _with_settings(edit, job)
     return SetLine(" ".join(map(_quoted, _words(edit, job))), _missed(job, _applied(edit, job)))
@@ -54,10 +54,10 @@ def _spelled_out(job: Job, home: str) -> Job:
     for event, script in job.scripts.items():
         if script.command is None:  # It only holds addresses, so the surroundings of a command mean nothing.
             scripts[event] = replace(script, cwd=None, env_file=None, inherit_env=False)
-        else:
+        elif script.managed is None:
             scripts[event] = replace(script, cwd=script.cwd or home)
     if job.follower is not None and job.follower.on_failure == "block":
-        scripts["follower"] = replace(scripts["follower"], on_failure=Hook().on_failure)
+        scripts["follower"] = replace(scripts.get("follower", job.follower), on_failure=Hook().on_failure)
     return replace(job, **scripts)
 
 
@@ -66,6 +66,9 @@ def _scripts(job: Job) -> JobEdit:
     check_field = "leader_check" if job.check is not None and job.check.only_leader else "check"
     scripts = {"leader": job.leader, "follower": job.follower, check_field: job.check, "power_off": job.power_off}
     given: dict[str, Any] = {field: _given(script) for field, script in scripts.items()}
+    if job.managed is not None and job.leader is not None:
+        cwd, env_file = (Path(each) if each else None for each in (job.leader.cwd, job.leader.env_file))
+        return JobEdit(**given, managed=job.managed, cwd=cwd, env_file=env_file)
     if job.leader is not None and _job_words(job.leader):
         given["leader"] = given["leader"]._replace(is_job=True)
     first = next((script for field, script in scripts.items() if given[field]), None)
@@ -97,7 +100,7 @@ def _with_settings(edit: JobEdit, job: Job) -> JobEdit:
     for field, flag in FLAGS.items():
         event, _, name = flag.key.removeprefix("hooks.").rpartition(".")
         owner = job.scripts.get(event) if event else job
-        if owner is None or name in PROGRAMS or field == "leader_check":  # `_scripts` has given those.
+        if owner is None or name in PROGRAMS or field in ("leader_check", "managed"):  # `_scripts` has given those.
             continue
         value = getattr(owner, name)
         if value is not None and field.endswith("_s"):

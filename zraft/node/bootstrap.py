@@ -23,6 +23,8 @@ from zraft.discovery.lookup import Lookup
 from zraft.discovery.members import endpoints_of
 from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.hooks.checking import host_loss
+from zraft.hooks.checking.manager_check import service_fault
+from zraft.hooks.checking.preflight import Needs
 from zraft.hooks.deciding.health_check import CheckSettings, HealthCheck
 from zraft.job import bundled
 from zraft.job.checking import job_shell, summary
@@ -50,7 +52,6 @@ from zraft.wire import names, split_brain
 from zraft.wire.generations import UNMARKED, Mark
 from zraft.wire.sockets import own_address
 lazy from zraft.floating_ip.watch import LinkWatch
-lazy from zraft.hooks.checking.preflight import Needs
 lazy from zraft.node.first_start import refuse_beside_old_members
 lazy from zraft.node.preflight_watch import PreflightWatch
 
@@ -143,7 +144,7 @@ def link_watch(config: Config) -> LinkWatch | None:
     return LinkWatch(call)
 
 
-def preflight_watch(config: Config) -> PreflightWatch | None:
+def preflight_watch(config: Config, node_id: NodeId) -> PreflightWatch | None:
     """Return the watch of what the hooks need; None without a leader hook of the user or an `env_file`."""
     script = config.hooks.program("leader")
     if script is not None and bundled.is_default(Script.parse(script.run)):
@@ -153,7 +154,8 @@ def preflight_watch(config: Config) -> PreflightWatch | None:
         return None
     job = None if script is None else Needs.of(config, script)
     power_off = config.hooks.program("power_off")
-    return PreflightWatch(job, files, None if power_off is None else Needs.of(config, power_off))
+    ask_manager = None if config.hooks.managed is None else partial(service_fault, config, node_id)
+    return PreflightWatch(job, files, None if power_off is None else Needs.of(config, power_off), ask_manager)
 
 
 def every_second(log: Callable[[str], None], now_s: Callable[[], float] = time.monotonic) -> Callable[[str], None]:

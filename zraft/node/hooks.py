@@ -117,7 +117,7 @@ class HostChecks:
         self.job = Job.of(config.hooks)
         self.checkup = bootstrap.health_check(config, node_id)
         self.links = bootstrap.link_watch(config)
-        self.preflight = bootstrap.preflight_watch(config)
+        self.preflight = bootstrap.preflight_watch(config, node_id)
         self.job_warnings = node_warnings(config, os.environ)
         """What the job lacks on this node, as found at the start or when the files were last read."""
 

@@ -20,6 +20,7 @@ from zraft.config.environment import read_text
 from zraft.config.job.job_record import saved_checksum
 from zraft.errors import ConfigError
 from zraft.hooks.checking.host_loss import host_loss
+from zraft.hooks.checking.manager_check import service_fault
 from zraft.hooks.checking.preflight import CleanupNeeds
 from zraft.hooks.deciding.retirement import passes_failure_on
 from zraft.hooks.programs import HookSettings, hook_settings
@@ -67,6 +68,8 @@ def read_job(running: Config, old: HookSettings, checksum: str, links: str) -> N
     has_other_command = settings.programs.get("leader") != old.programs.get("leader")
     if has_other_command and checks.preflight is not None and checks.preflight.failure:
         raise ConfigError(f"the job could not start: {checks.preflight.failure}")
+    if has_other_command and (fault := service_fault(config, old.node)):
+        raise ConfigError(f"hooks.managed: {fault}")
     shown = {key: each for key, each in settings_of(written, old.node).items() if _is_of_job(key)}
     obstacle = cleanup_obstacle(CleanupNeeds.of(config, settings, links))
     return NewJob(config, settings, checks, shown, saved_checksum(config), obstacle)

@@ -4,13 +4,16 @@ The *preflight check* finds out whether this host could start a hook, without ru
 """
 
 import threading
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Sequence
 
 from zraft.hooks.checking.preflight import CleanupNeeds, Needs, why_cannot_clean_up, why_cannot_run
 from zraft.job.script_env import env_file_error
 from zraft.text import one_line
 
 EVERY_S = 3.0
+ASK_MANAGER_EVERY_S = 15.0
+"""That needs a process, so it is done less often, unless it has found a fault."""
 _FAILURE_LENGTH_MAX = 400
 """The longest text of a failure. It is short because each heartbeat carries it."""
 
@@ -23,8 +26,17 @@ def cleanup_obstacle(hook: CleanupNeeds | None) -> str:
 class PreflightWatch:
     """Knows whether this host could start `job`, and read `env_files`. The job's first check runs at once."""
 
-    def __init__(self, job: Needs | None, env_files: Sequence[str] = (), power_off: Needs | None = None) -> None:
+    def __init__(
+        self,
+        job: Needs | None,
+        env_files: Sequence[str] = (),
+        power_off: Needs | None = None,
+        ask_manager: Callable[[], str] | None = None,
+    ) -> None:
         self._job = job
+        self._ask_manager = ask_manager
+        """Returns why the managed service cannot be the job. Only the thread calls it, so it delays no start."""
+        self._service_fault = ""
         self.env_files = env_files
         self.file_errors: list[str] = []
         """Why `env_files` cannot be read. The node stays fit, since it still has the last good values."""
@@ -61,12 +73,17 @@ class PreflightWatch:
         self._is_due.set()
 
     def _check(self) -> str:
-        return "" if self._job is None else one_line(why_cannot_run(self._job))[:_FAILURE_LENGTH_MAX]
+        why = "" if self._job is None else why_cannot_run(self._job)
+        return one_line(why or self._service_fault)[:_FAILURE_LENGTH_MAX]
 
     def _repeat(self) -> None:
+        ask_at = 0.0
         while not self._is_closed:
             self._is_due.wait(EVERY_S)
             self._is_due.clear()
+            if self._ask_manager is not None and time.monotonic() >= ask_at and not self._is_closed:
+                self._service_fault = self._ask_manager()
+                ask_at = time.monotonic() + (EVERY_S if self._service_fault else ASK_MANAGER_EVERY_S)
             self.failure = self._check()
             self.cleanup_obstacle = cleanup_obstacle(self._cleanup)
             self.power_off_failure = "" if self._power_off is None else one_line(why_cannot_run(self._power_off))

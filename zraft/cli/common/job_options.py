@@ -13,6 +13,14 @@ from zraft.config.job.definition import Mode
 from zraft.config.job.edit import JobEdit
 lazy from zraft.job.flags import parse_flags
 
+Managed = Annotated[
+    str | None,
+    typer.Option(
+        metavar="MANAGER:NAME",
+        help="Run a service of systemd, docker or supervisord as the job, such as systemd:nginx.service. After a fault,"
+        " it is killed once --grace is over. $ZRAFT_NODE in the name is replaced; none removes it.",
+    ),
+]
 LeaderScript = Annotated[
     str | None,
     typer.Option(
@@ -92,7 +100,8 @@ StopGrace = Annotated[
     typer.Option(
         metavar="SECONDS",
         help="Time that the job gets to exit at a planned stop, such as a restart or a drain. It does not delay a"
-        " failover, since --grace applies after a fault. none restores the default: 30, or --grace if that is longer.",
+        " failover, since --grace applies after a fault. none restores the default: 30, or 120 with --managed, or"
+        " --grace if that is longer.",
     ),
 ]
 FollowerTimeout = Annotated[
@@ -169,6 +178,7 @@ Cwd = Annotated[
 class JobFlags(NamedTuple):
     """The options as they were typed."""
 
+    managed: Managed = None
     leader_script: LeaderScript = None
     follower_script: FollowerScript = None
     follower_timeout: FollowerTimeout = None
@@ -209,6 +219,7 @@ class JobFlags(NamedTuple):
             power_off=self.power_off_script,
             on_power_off_failure=self.on_power_off_failure,
             cwd=self.cwd,
+            managed=self.managed,
             job=job,
             run_directory=run_directory,
         )

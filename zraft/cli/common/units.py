@@ -20,8 +20,9 @@ _STOP_ORDER = """
 # none of them. Add anything else that the hook needs with "systemctl edit", as another After= under [Unit].
 # Remove a name here if the hook itself stops that unit with systemctl, or the stop hangs. Also remove a unit that is
 # ordered after zraft, or systemd may drop zraft's start at boot. See: zraft help systemd
-After=docker.service supervisor.service supervisord.service dbus.service polkit.service
+After={}
 """
+_MANAGERS = ("docker.service", "supervisor.service", "supervisord.service", "dbus.service", "polkit.service")
 
 
 def job_fields(config: Config) -> dict[str, object]:
@@ -33,10 +34,14 @@ def job_fields(config: Config) -> dict[str, object]:
     stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
     job = Job.of(config.hooks)
     has_own_cleanup = bundled.is_own(job.follower) or bundled.is_own(job.stop)
+    # After the managed unit, zraft's stop and that of the unit would wait for each other.
+    managers = [
+        unit for unit in _MANAGERS if job.managed not in (f"systemd:{unit}", f"systemd:{unit.removesuffix('.service')}")
+    ]
     return {
         "stop_s": math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S,
         "capabilities": _CAPABILITIES if job.floating_ips is not None else "",
-        "stop_order": _STOP_ORDER if has_own_cleanup else "",
+        "stop_order": _STOP_ORDER.format(" ".join(managers)) if has_own_cleanup else "",
     }
 
 

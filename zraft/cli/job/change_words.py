@@ -15,6 +15,7 @@ from zraft.cluster.job.change import Change
 from zraft.config import Hooks
 from zraft.config.effective import Report
 from zraft.config.job.definition import Job
+from zraft.config.job.edit import NONE
 from zraft.job import bundled
 from zraft.job.checking.summary import FILE_ARGUMENTS, is_hook_file
 from zraft.job.compare import Values, part_of, reported_job
@@ -24,6 +25,7 @@ from zraft.job.shell_words import variables_read
 from zraft.raft.types import NodeId
 
 _PARTS = {
+    "managed": "managed service",
     "leader.command": "command",
     "follower.command": "follower hook",
     "check.command": "health check",
@@ -60,7 +62,7 @@ def short_lines(change: Change) -> list[str]:
 def outdated_lines(change: Change, outdated: Mapping[NodeId, list[str]]) -> list[str]:
     """Return what else changes for the running nodes, because the file was edited after they had read it."""
     told = {part_of(each.key) for each in change.differences}
-    if "floating_ips" in told:  # The leader hook holds them, and the follower hook removes them.
+    if told & {"floating_ips", "managed"}:  # Both stand for a leader hook and a follower hook.
         told |= {"leader", "follower"}
     others = {name: [key for key in keys if part_of(key) not in told] for name, keys in outdated.items()}
     texts = drift.by_text({name: [", ".join(keys)] for name, keys in others.items() if keys})
@@ -79,7 +81,7 @@ def reloaded_line(difference: Difference) -> str:
 
 def kept(change: Change) -> Values:
     """Return what a new command takes over from the saved job."""
-    if "leader" not in change.edit.new_scripts:
+    if "leader" not in change.edit.new_scripts and change.edit.managed in (None, NONE):
         return {}
     keys = [f"leader.{name}" for name in ("env_file", "user", "env", "timeout_ms", "on_failure")]
     keys += ["follower.command", "check.command", "stop.command", "power_off.command", "floating_ips"]

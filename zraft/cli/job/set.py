@@ -51,6 +51,7 @@ def set_job(
     Examples
     --------
       zraft job set -- python3 job.py
+      zraft job set --managed systemd:nginx.service
       zraft job set --wait --leader-check 'curl -f localhost:8080' -- ./server
       zraft job set --leader-mode oneshot \
           --leader-script ./start.sh --follower-script ./stop.sh

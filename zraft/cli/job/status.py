@@ -263,7 +263,7 @@ def _command_fields(report: Report) -> Iterator[Field]:
     # `reports` takes statuses by name, and the name does not matter here.
     job = compare.reported_job(drift.reports({"": node})[""])
     yield name_in(job, "leader"), command
-    if job.follower is not None and job.follower.command is not None:
+    if job.follower is not None and job.follower.command is not None and job.managed is None:
         yield name_in(job, "follower"), command_text(job.follower)
 
 

@@ -18,6 +18,7 @@ import msgspec
 
 from zraft.config.schema import PROGRAMS, HookCheck, HookProgram, Hooks
 from zraft.floating_ip.command_line import Call
+from zraft.managed.command_line import service_in
 
 SHELL = ("/bin/sh", "-c")
 
@@ -106,12 +107,17 @@ class Script(msgspec.Struct, frozen=True):
         return self.argv[0]
 
     @property
+    def managed(self) -> str | None:
+        """The service ``MANAGER:NAME``, if zraft has supplied the command for that."""
+        return service_in(self.words)
+
+    @property
     def line(self) -> str | None:
         """The command, if it is a line for the shell."""
         return self.command.line if isinstance(self.command, ShellLine) else None
 
     def __str__(self) -> str:
-        return shlex.join(self.argv) if self.command is None else str(self.command)
+        return self.managed or (shlex.join(self.argv) if self.command is None else str(self.command))
 
 
 class Hook(Script, frozen=True):
@@ -174,6 +180,8 @@ class Job(msgspec.Struct, frozen=True):
     power_off: Hook | None
     """Turns off the host of a last leader that is silent."""
     on_power_off_failure: str
+    managed: str | None
+    """The service for which zraft has supplied `leader` and `follower`."""
 
     @classmethod
     def of(cls, hooks: Hooks) -> Job:

@@ -21,6 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from zraft.config.job.definition import Arguments, Check, Command, Hook, Job, Mode, ShellLine, mode_of
+from zraft.config.job.managed import with_service, with_supplied
 from zraft.config.schema import Hooks
 from zraft.floating_ip.command_line import ON_PATH, Call
 
@@ -55,6 +56,7 @@ class Flag(NamedTuple):
 
 
 FLAGS = {
+    "managed": Flag("--managed", "hooks.managed"),
     "leader": Flag("--leader-script", "hooks.leader"),
     "follower": Flag("--follower-script", "hooks.follower"),
     "stop": Flag("job remove", "hooks.stop"),
@@ -102,6 +104,8 @@ class JobEdit(msgspec.Struct, frozen=True):
     on_power_off_failure: str | None = None
     on_follower_failure: str | None = None
     check_timeout_s: float | None = None
+    managed: str | None = None
+    """A service as ``MANAGER:NAME``, or ``none``."""
     directory: str | None = None
     """Where the command was typed. With None, a file that is given runs where the script that it replaces did."""
     resets_grace: bool = False
@@ -149,6 +153,7 @@ class JobEdit(msgspec.Struct, frozen=True):
 
     def apply(self, job: Job) -> Job:
         """Return the job as this edit leaves it."""
+        job = self._with_service(job)
         if self.floating_ips is not None:
             job = _with_ips(job, self.floating_ips) if self.floating_ips else _without_ips(job)
         if self.resets_grace:
@@ -167,7 +172,23 @@ class JobEdit(msgspec.Struct, frozen=True):
             on_power_off_failure=self._on_power_off_failure(job),
             **_given(grace_ms=_ms(self.grace_s)),
         )
+        job = with_supplied(job)  # Its follower hook cannot be removed.
         return replace(job, **{event: replace(each, **self._shared(event)) for event, each in job.scripts.items()})
+
+    def _with_service(self, job: Job) -> Job:
+        """Return the job with the managed service that is given, or without the one that a leader hook replaces."""
+        if self.managed not in (None, NONE):
+            job = with_service(job, self.managed)
+            # Only supervisord is found through a directory. Another service must not depend on one that may go away.
+            cwd = self.directory if self.managed.startswith("supervisord:") else None
+            return replace(job, **{event: replace(job.scripts[event], cwd=cwd) for event in ("leader", "follower")})
+        if job.managed is None or (self.leader is None and self.managed is None):
+            return job
+        # The follower hook goes with the service. Its short timeout suits no other hook.
+        addresses = job.follower and job.follower.floating_ips
+        follower = Hook(floating_ips=addresses, timeout_ms=CLEANUP_MS) if addresses else None
+        leader = _hook(job.leader, NONE) if self.leader is None else job.leader
+        return replace(job, managed=None, leader=leader, follower=follower)
 
     def _leader(self, job: Job) -> Hook | None:
         """Return the leader hook after this edit. The methods below do the same for the other parts of the job."""
@@ -216,7 +237,7 @@ class JobEdit(msgspec.Struct, frozen=True):
         given = self.new_scripts.get(event)
         if given is None:
             return script
-        if leader is not None and leader.command is not None:
+        if leader is not None and leader.command is not None and (leader.cwd or not leader.managed):
             script = replace(script, cwd=leader.cwd)
         else:
             script = replace(script, **_given(cwd=given.cwd if isinstance(given, TypedLine) else self.directory))

@@ -10,6 +10,7 @@ from typing import Any
 
 from zraft.config.edit import with_value, without
 from zraft.config.job.definition import Check, Hook, Job, settings_in
+from zraft.config.job.managed import without_supplied
 from zraft.config.project_paths import FileBase
 from zraft.config.schema import Hooks
 from zraft.config.yaml_reader import read
@@ -27,8 +28,8 @@ def with_scripts(text: str, before: Job, after: Job, file: Path) -> str:
 
     Raises `UnusualLayout` if the layout of the text does not allow that.
     """
-    old = before.scripts
-    new = after.scripts
+    old = without_supplied(before).scripts
+    new = without_supplied(after).scripts
     for event, script in new.items():
         text = _with_script(text, event, old.get(event), script, file)
     for event in old.keys() - new.keys():
@@ -37,7 +38,7 @@ def with_scripts(text: str, before: Job, after: Job, file: Path) -> str:
         for name, short_ms in SHORT_LIMITS.items():
             if name in _section(text) and getattr(before, name) == short_ms:
                 text = _without_key(text, name)
-    for name in ("grace_ms", "stop_grace_ms", "on_power_off_failure"):
+    for name in ("managed", "grace_ms", "stop_grace_ms", "on_power_off_failure"):
         value = getattr(after, name)
         if value == getattr(before, name):
             continue
@@ -61,10 +62,12 @@ def _with_script(text: str, event: str, old: _Script | None, new: _Script, file:
     if old == new:
         return text
     written = _section(text).get(event)
+    if old is not None and not (old.argv and new.argv) and old.argv != new.argv:  # Only one is of a managed service.
+        old = None
     if old is None or not isinstance(written, dict):
         # The file has no map whose keys could be changed, so the whole value is written.
         fields = as_written(new, file)
-        if old is not None and old.argv == new.argv:
+        if old is not None and old.argv == new.argv != ():
             fields = fields | {"run": written}  # Keep the path as it is written, since it may be relative.
         return with_value(text, ("hooks", event), fields)
     for name, value in _changes(old, new, file).items():

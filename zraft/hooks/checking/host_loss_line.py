@@ -8,8 +8,8 @@ from zraft.config.endpoints import host_of, is_private
 from zraft.config.job.edit import FLAGS
 from zraft.wire.script_lease import HostLoss
 
-LONG_MS = 15_000
-"""For a longer pause, the line also names the setting that contributes most to it."""
+LONG_MS = 17_000
+"""A managed service needs less. For a longer pause, the line also names the setting that contributes most to it."""
 
 
 def describe(loss: HostLoss) -> str:
@@ -17,7 +17,11 @@ def describe(loss: HostLoss) -> str:
     if loss.power_off_ms is not None:
         return f"failover: the job pauses {with_power_off(loss.power_off_ms)}"
     flag = FLAGS["follower_timeout_s"]
-    remedy = f"shorten it with {flag.name}" if loss.setting == flag.key else "zraft help failover"
+    remedy = (
+        f"use -- CMD or --managed, or shorten it with {flag.name}"
+        if loss.setting == flag.key
+        else "zraft help failover"
+    )
     advice = f"; {loss.setting} counts most: {remedy}" if loss.pause_ms > LONG_MS else ""
     return f"failover: the job pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
 

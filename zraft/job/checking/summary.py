@@ -23,6 +23,8 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
     for event, script in (("leader", job.leader), ("follower", job.follower)):
         if script is None or script.command is None or bundled.is_default(script):
             continue
+        if script.managed is not None:
+            return [one_line(f"Job: {script.managed}")]
         what = program_text(script) if is_for_log else command_text(script)
         directory = ScriptEnvironment.of(script, config).cwd or os.path.dirname(config.path) or "/"
         inherited_from = "inherited from this environment" if script.inherit_env else ""
@@ -43,4 +45,4 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
 
 def is_hook_file(script: Script) -> bool:
     """Return whether a script is a hook of the user that is no line for the shell, and so sees zraft's arguments."""
-    return isinstance(script, Hook) and script.line is None and bundled.is_own(script)
+    return isinstance(script, Hook) and script.line is None and script.managed is None and bundled.is_own(script)

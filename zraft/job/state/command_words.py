@@ -18,6 +18,8 @@ def arguments_text(script: Script) -> str:
 
 def program_text(script: Script) -> str:
     """Return only the program of a command, for readers who may not see its arguments and variables."""
+    if script.managed is not None:
+        return one_line(script.managed)
     program = script.program if script.command is None else script.command.program
     commands = chain_of(script.line) if script.line else []
     if len(commands) == 1 and commands[0].words:

@@ -1,0 +1,104 @@
+"""A container of the Docker engine on this host, through the Engine API. ``docker`` starts slowly on a busy host."""
+
+import json
+import os
+from contextlib import closing
+from http import HTTPStatus
+from http.client import HTTPException
+from typing import Any
+
+from zraft.managed.service import ManagerError, Phase, State
+from zraft.managed.unix_http import UnixConnection
+
+_DEFAULT_HOST = "unix:///var/run/docker.sock"
+_ANSWER_S = 30
+_AT_BOOT = ("always", "unless-stopped")
+"""The restart policies with which the engine starts a container that ran before a power failure."""
+
+
+class Container:
+    """Implements `Service`."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        host = os.environ.get("DOCKER_HOST") or _DEFAULT_HOST
+        if not host.startswith("unix://"):
+            raise ManagerError(f"DOCKER_HOST is {host}; the engine must be on this host, with a unix:// socket")
+        self._socket = host.removeprefix("unix://")
+        self._stop: UnixConnection | None = None
+        """The connection of a stop, whose answer comes only when the container is down."""
+
+    def state(self) -> State:
+        """Ask the manager."""
+        found = self._inspect()
+        if found is None:
+            return State(Phase.DOWN, result="removed")
+        state = found["State"]
+        if state["Restarting"]:
+            return State(Phase.CHANGING)
+        phase = Phase.UP if state["Running"] else Phase.DOWN
+        return State(phase, state["Pid"], state["StartedAt"], f"exit code {state['ExitCode']}")
+
+    def start(self) -> None:
+        """Have the manager start the container."""
+        self._request("POST", "start")
+
+    def begin_stop(self) -> None:
+        """Ask for a stop with the container's own signal and timeout. The engine then ignores its restart policy."""
+        if self._stop is not None:
+            self._stop.close()
+        self._stop = UnixConnection(self._socket, _ANSWER_S)
+        try:
+            self._stop.request("POST", f"/containers/{self._name}/stop")
+        except OSError as error:
+            raise self._unreachable(error) from error
+
+    def kill(self, state: State) -> None:
+        """Stop the container without any time. Unlike the earlier stop, this one is sure to have reached the engine."""
+        self._request("POST", "stop?t=0")
+
+    def sweep(self, pid: int) -> None:
+        """Do nothing, since a container ends with its main process."""
+
+    def fault(self) -> str:
+        """Return why zraft must not run this container; empty if it may."""
+        found = self._inspect()
+        if found is None or found["Name"] != f"/{self._name}":  # The engine also takes the beginning of an id.
+            return self._unknown
+        settings = found["HostConfig"]
+        if (policy := settings["RestartPolicy"]["Name"]) in _AT_BOOT:
+            return (
+                f"the container {self._name} starts by itself at a boot, by the restart policy {policy};"
+                f" run: docker update --restart no {self._name}"
+            )
+        if settings["AutoRemove"]:
+            return f"the container {self._name} is deleted at its first stop; create it without --rm"
+        return ""
+
+    @property
+    def _unknown(self) -> str:
+        return f"Docker has no container {self._name}; correct the name, or make it with docker create"
+
+    def _inspect(self) -> Any:
+        body = self._request("GET", "json")
+        return None if body is None else json.loads(body)
+
+    def _request(self, method: str, action: str) -> bytes | None:
+        """Return the body of the engine's answer; None if it has no such container, which only a start needs."""
+        try:
+            with closing(UnixConnection(self._socket, _ANSWER_S)) as connection:
+                connection.request(method, f"/containers/{self._name}/{action}")
+                answer = connection.getresponse()
+                body = answer.read()
+        except (OSError, HTTPException) as error:
+            raise self._unreachable(error) from error
+        if answer.status == HTTPStatus.NOT_FOUND and action != "start":
+            return None
+        if answer.status >= HTTPStatus.BAD_REQUEST:
+            raise ManagerError(f"Docker refuses: {json.loads(body)['message']}")
+        return body
+
+    def _unreachable(self, error: Exception) -> ManagerError:
+        if isinstance(error, PermissionError):
+            return ManagerError(f"this user may not use {self._socket}; add it to the group docker, and log in again")
+        return ManagerError(f"Docker does not answer at {self._socket} ({error}); start it, or set DOCKER_HOST")

@@ -1,0 +1,151 @@
+"""A program of supervisord, through its XML-RPC interface. ``supervisorctl`` starts too slowly on a busy host.
+
+supervisord signals only a program's main process. That leads a process group, which this module kills itself.
+"""
+
+import os
+import signal
+from base64 import b64encode
+from configparser import Error as ParserError
+from configparser import RawConfigParser
+from contextlib import closing, suppress
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException
+from typing import Any
+from xmlrpc import client as xmlrpc
+
+from zraft.managed.service import ManagerError, Phase, State
+from zraft.managed.unix_http import UnixConnection
+
+FILES = ("supervisord.conf", "etc/supervisord.conf", "/etc/supervisord.conf", "/etc/supervisor/supervisord.conf")
+"""Where ``supervisorctl`` looks for its configuration."""
+_ANSWER_S = 30
+_BAD_NAME = 10
+_ALREADY_STARTED = 60
+_NOT_RUNNING = 70
+_PHASES = {"RUNNING": Phase.UP, "STOPPED": Phase.DOWN, "EXITED": Phase.DOWN, "FATAL": Phase.DOWN}
+
+
+class Program:
+    """Implements `Service`."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._file, self._client = _client_settings()
+
+    def state(self) -> State:
+        """Ask the manager."""
+        info = self._call("getProcessInfo", self._name, harmless=(_BAD_NAME,))
+        if info is not None and info["statename"] == "EXITED":
+            # A stop cannot cancel the restart of such a program. supervisord decides on that after each request.
+            info = self._call("getProcessInfo", self._name, harmless=(_BAD_NAME,))
+        if info is None:
+            return State(Phase.DOWN, result="removed")
+        phase = _PHASES.get(info["statename"], Phase.CHANGING)
+        result = info["spawnerr"] or f"{info['statename']}, exit status {info['exitstatus']}"
+        return State(phase, info["pid"], str(info["pid"] or ""), result)
+
+    def start(self) -> None:
+        """Have the manager start the program, if this user could kill it."""
+        if fault := self._cannot_kill(self._settings()):
+            raise ManagerError(fault)
+        self._call("startProcess", self._name, False, harmless=(_ALREADY_STARTED,))
+
+    def begin_stop(self) -> None:
+        """Have the manager stop the program, with its `stopsignal` and `stopwaitsecs`."""
+        self._call("stopProcess", self._name, False, harmless=(_NOT_RUNNING, _BAD_NAME))
+
+    def kill(self, state: State) -> None:
+        """Kill the program's process group."""
+        self.sweep(state.pid)
+
+    def sweep(self, pid: int) -> None:
+        """Kill the process group that `pid` has led."""
+        try:
+            with suppress(ProcessLookupError):
+                if pid:
+                    os.killpg(pid, signal.SIGKILL)
+        except PermissionError as error:
+            raise ManagerError(f"this user may not kill the processes of {self._name}") from error
+
+    def fault(self) -> str:
+        """Return why zraft must not run this program; empty if it may."""
+        settings = self._settings()
+        if settings["autostart"]:
+            return f"{self._name} starts by itself at a boot; set autostart=false for it, and run: supervisorctl update"
+        return self._cannot_kill(settings)
+
+    def _settings(self) -> dict[str, Any]:
+        group, _, name = self._name.rpartition(":")
+        for each in self._call("getAllConfigInfo"):
+            if (each["group"], each["name"]) == (group or name, name) and each["inuse"]:
+                return dict(each)
+        raise ManagerError(
+            f"the supervisord of {self._file} has no program {self._name};"
+            " write it as supervisorctl status does, or run: supervisorctl update"
+        )
+
+    def _cannot_kill(self, settings: dict[str, Any]) -> str:
+        """Return why this process could not signal the program. Without a `user`, that runs as supervisord does."""
+        uid = settings.get("uid", "none")
+        try:
+            os.kill(self._call("getPID"), 0)
+        except ProcessLookupError:
+            return "supervisord runs on another host, or in another container; run zraft beside it"
+        except PermissionError:
+            uid = None if uid == "none" else uid
+        if os.geteuid() == 0 or uid in ("none", os.geteuid()):
+            return ""
+        return f"this user may not kill {self._name}; run the node as root, or set this user as the program's user"
+
+    def _call(self, method: str, *arguments: str | bool, harmless: tuple[int, ...] = ()) -> Any:
+        """Return the result of a method; None after one of the `harmless` faults."""
+        url = self._client.get("serverurl", "http://localhost:9001")
+        login = b64encode(f"{self._client.get('username', '')}:{self._client.get('password', '')}".encode()).decode()
+        headers = {"Content-Type": "text/xml", "Authorization": f"Basic {login}"}
+        scheme, _, place = url.partition("://")
+        connection = (
+            UnixConnection(place, _ANSWER_S)
+            if scheme == "unix"
+            else HTTPConnection(place.rstrip("/"), timeout=_ANSWER_S)
+        )
+        try:
+            with closing(connection):
+                connection.request("POST", "/RPC2", xmlrpc.dumps(arguments, f"supervisor.{method}").encode(), headers)
+                answer = connection.getresponse()
+                body = answer.read()
+        except PermissionError as error:
+            raise ManagerError(f"this user may not use {url}; set chown or chmod under [unix_http_server]") from error
+        except (OSError, HTTPException) as error:
+            raise ManagerError(f"supervisord does not answer at {url} ({error}); start it") from error
+        if answer.status != HTTPStatus.OK:
+            raise ManagerError(f"supervisord answers {answer.reason}; correct [supervisorctl] in {self._file}")
+        try:
+            return xmlrpc.loads(body)[0][0]
+        except xmlrpc.Fault as fault:
+            if fault.faultCode in harmless:
+                return None
+            raise ManagerError(f"supervisord refuses: {fault.faultString}") from fault
+
+
+def _client_settings() -> tuple[str, dict[str, str]]:
+    """Return the configuration file, and how its section ``supervisorctl`` reaches supervisord."""
+    found = next(filter(os.path.exists, FILES), None)
+    if found is None:
+        raise ManagerError(f"there is no supervisord.conf in {os.getcwd()} or /etc; give its directory with --cwd")
+    file = os.path.abspath(found)
+    parser = RawConfigParser(inline_comment_prefixes=(";", "#"), strict=False)
+    names = {"here": os.path.dirname(file)} | {f"ENV_{name}": value for name, value in os.environ.items()}
+    try:
+        with open(file, encoding="utf-8") as lines:
+            parser.read_file(lines)
+        written = {
+            key: text for key, text in parser.items("supervisorctl") if key in ("serverurl", "username", "password")
+        }
+        return file, {key: text % names for key, text in written.items()}
+    except OSError as error:
+        raise ManagerError(f"{file} cannot be read: {error.strerror}; let this user read it") from error
+    except KeyError as error:
+        raise ManagerError(f"{file} needs {error}; give that variable with --script-env-file") from error
+    except (ParserError, ValueError, TypeError) as error:  # Their texts may quote a password.
+        raise ManagerError(f"{file} needs a valid section [supervisorctl]; see: supervisorctl status") from error
