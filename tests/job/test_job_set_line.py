@@ -122,7 +122,7 @@ def test_line_gives_another_host_the_same_job(seed, monkeypatch):
 
 def test_drawn_jobs_use_every_flag():
     used = {word for seed in range(60) for word in drawn_flags(random.Random(seed))}
-    assert {flag.name for flag in FLAGS.values()} - used == {"job remove"}
+    assert {flag.name for flag in FLAGS.values()} - used == {"job remove", "--managed"}  # See tests/managed.
 
 
 def test_line_has_no_needless_flag(place):

@@ -56,8 +56,11 @@ def _spelled_out(job: Job, home: str) -> Job:
             scripts[event] = replace(script, cwd=None, env_file=None, inherit_env=False)
         elif script.managed is None:
             scripts[event] = replace(script, cwd=script.cwd or home)
+        else:  # The hooks of a managed service need no directory, but get that of ``--cwd``.
+            other = job.check or job.power_off
+            scripts[event] = replace(script, cwd=script.cwd or (other and (other.cwd or home)))
     if job.follower is not None and job.follower.on_failure == "block":
-        scripts["follower"] = replace(scripts.get("follower", job.follower), on_failure=Hook().on_failure)
+        scripts["follower"] = replace(scripts["follower"], on_failure=Hook().on_failure)
     return replace(job, **scripts)
 
 

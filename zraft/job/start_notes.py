@@ -68,7 +68,7 @@ def different_directories(settings: Config) -> list[str]:
     directories = {
         event: ScriptEnvironment.of(script, settings).cwd or os.path.dirname(settings.path)
         for event, script in Job.of(settings.hooks).scripts.items()
-        if event != "check" and bundled.is_own(script)
+        if event != "check" and bundled.is_own(script) and script.managed is None
     }
     if len({*map(os.path.realpath, directories.values())}) <= 1:
         return []

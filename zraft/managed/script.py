@@ -160,9 +160,10 @@ def main(arguments: Sequence[str]) -> int:
             fault = next(filter(None, (service_of(text, node).fault() for node in rest)), "")
             _say(fault)
             return 1 if fault else 0
-        service = service_of(text, os.environ["ZRAFT_NODE"])
+        node = os.environ["ZRAFT_NODE"]
+        service = service_of(text, node)
         if action == "run":
-            return _run(service, text)
+            return _run(service, ":".join(split(text, node)))
         kill(service, is_ours=has_had_job(os.environ))
     except (ManagerError, ValueError) as error:
         _say(str(error))

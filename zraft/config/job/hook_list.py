@@ -30,6 +30,8 @@ def with_scripts(text: str, before: Job, after: Job, file: Path) -> str:
     """
     old = without_supplied(before).scripts
     new = without_supplied(after).scripts
+    if after.managed not in (None, before.managed):  # It comes first, since it explains the other keys.
+        text = with_value(text, ("hooks", "managed"), after.managed)
     for event, script in new.items():
         text = _with_script(text, event, old.get(event), script, file)
     for event in old.keys() - new.keys():

@@ -234,6 +234,9 @@ hooks:
   power_off: null
   # While that hook fails. block: the job does not start. wait: it starts once the script lease has expired.
   on_power_off_failure: block
+  # A service of systemd, docker or supervisord as the job, such as systemd:nginx.service. zraft then supplies `leader`
+  # and `follower`. $ZRAFT_NODE in the name is replaced.
+  managed: null
   # Health check: exit code 0 means that this node is fit to lead. A path, or a map:
   #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 5000, rise: 2, fall: 3, required: false, start_period_ms: 0,
   #    only_one: false, only_leader: false, user: NAME, cwd: PATH, env: {}, env_file: PATH, inherit_env: false}
@@ -251,8 +254,8 @@ hooks:
   # the job gets at most 4000 ms.
   grace_ms: 5000
   # How long the job may take to exit at a planned stop, such as a restart, a drain or a shutdown. It does not delay
-  # a failover, where grace_ms applies. At least grace_ms, and not for mode `oneshot`. Null: 30000, or grace_ms if
-  # that is longer.
+  # a failover, where grace_ms applies. At least grace_ms, and not for mode `oneshot`. Null: 30000, or 120000 with
+  # `managed`, or grace_ms if that is longer.
   stop_grace_ms: null
   # The longest pause before a node runs its failed job again. Null: 10000 for a service, else 300000.
   backoff_max_ms: null

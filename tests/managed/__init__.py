@@ -1,0 +1,1 @@
+"""Tests of `zraft.managed`, and of `--managed` in the configuration."""

@@ -1,0 +1,192 @@
+"""The job and the follower hook of ``--managed``, with a stand-in for the manager and in virtual time."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from zraft.managed import script
+from zraft.managed.command_line import split
+from zraft.managed.service import ManagerError, Phase, State
+
+DOWN = State(Phase.DOWN, result="exit code 3")
+CHANGING = State(Phase.CHANGING)
+
+
+def up(pid):
+    return State(Phase.UP, pid, str(pid))
+
+
+class Manager:
+    """Has the state that `timeline` gives for the present time, and notes each order."""
+
+    def __init__(self, monkeypatch):
+        self.now = 0.0
+        self.timeline = {}
+        self.orders = []
+        self.asked = 0
+        self.errors = {}
+        self.living = set()
+        """Processes that live although the manager does not say so."""
+        monkeypatch.setattr(script, "time", SimpleNamespace(monotonic=lambda: self.now, sleep=self._pass))
+        monkeypatch.setattr(script, "_is_alive", self._is_alive)
+        monkeypatch.setattr(script, "service_of", lambda text, node: self)
+
+    def _pass(self, seconds):
+        self.now += seconds
+        assert self.now < 1_000, "the program does not end"
+
+    def _present(self):
+        return self.timeline[max(at for at in self.timeline if at <= self.now)]
+
+    def _is_alive(self, pid):
+        return pid in self.living or 0 != pid == getattr(self._present(), "pid", None)
+
+    def _order(self, name):
+        self.orders.append(name)
+        if name in self.errors:
+            raise self.errors[name]
+
+    def state(self):
+        self.asked += 1
+        if isinstance(state := self._present(), ManagerError):
+            raise state
+        return state
+
+    def start(self):
+        self._order("start")
+
+    def begin_stop(self):
+        self._order("stop")
+
+    def kill(self, state):
+        self._order("kill")
+
+    def sweep(self, pid):
+        if pid:
+            self._order(f"sweep {pid}")
+
+    def watch(self, until_s):
+        return script.Run(self, lambda: self.now >= until_s).watch()
+
+
+@pytest.fixture
+def manager(monkeypatch):
+    return Manager(monkeypatch)
+
+
+def test_job_lasts_as_long_as_its_service_and_asks_rarely(manager):
+    manager.timeline = {0: up(7)}
+    assert manager.watch(until_s=100) == ""
+    assert manager.orders == ["start"]
+    assert 40 <= manager.asked <= 51
+
+
+def test_end_of_the_service_is_noticed_at_once_and_its_workers_are_swept(manager):
+    manager.timeline = {0: CHANGING, 30: up(7), 40.5: DOWN}
+    assert manager.watch(until_s=100) == "has ended (exit code 3)"
+    assert manager.now < 40.7
+    assert manager.orders == ["start", "sweep 7"]
+
+
+@pytest.mark.parametrize(
+    ("restarts_s", "fails"),
+    [([5], False), ([5, 10], False), ([5, 10, 15], True), ([5, 35, 66, 97], False), ([5, 70, 80, 129], True)],
+)
+def test_only_three_restarts_within_a_minute_are_a_failure(manager, restarts_s, fails):
+    manager.timeline = {0: up(1)}
+    for pid, at in enumerate(restarts_s, 2):
+        manager.timeline |= {at - 1: CHANGING, at: up(pid)}
+    assert manager.watch(until_s=200) == ("was restarted 3 times within a minute" if fails else "")
+
+
+def test_manager_that_is_restarted_does_not_end_a_service_that_runs(manager):
+    manager.timeline = {0: up(7), 5: ManagerError("no answer"), 20: up(7)}
+    manager.living = {7}
+    assert manager.watch(until_s=30) == ""
+
+
+def test_manager_that_is_gone_with_its_service_is_a_failure(manager):
+    manager.timeline = {0: up(7), 5: ManagerError("no answer")}
+    with pytest.raises(ManagerError, match="no answer"):
+        manager.watch(until_s=30)
+
+
+def test_planned_stop_waits_for_the_manager_and_never_kills(manager):
+    manager.timeline = {0: up(7), 1: State(Phase.CHANGING, 7), 90: DOWN}
+    script.Run(manager, lambda: True).stop()
+    assert 90 <= manager.now < 90.1
+    assert set(manager.orders) == {"stop", "sweep 7"}
+
+
+def test_restart_is_cancelled_before_each_kill(manager):
+    manager.timeline = {0: up(7), 1.5: DOWN}
+    script.kill(manager, is_ours=True)
+    assert manager.orders == ["stop", "kill", "stop", "kill"]
+    assert manager.now >= 1.5
+
+
+def test_leftovers_of_a_service_that_is_down_are_killed(manager):
+    manager.timeline = {0: DOWN._replace(has_leftovers=True), 0.1: DOWN}
+    script.kill(manager, is_ours=True)
+    assert manager.orders == ["stop", "kill"]
+
+
+def test_service_that_is_down_gets_no_order(manager):
+    manager.timeline = {0: DOWN}
+    script.kill(manager, is_ours=True)
+    assert manager.orders == []
+
+
+def test_refused_kill_fails_only_if_the_service_stays_up(manager):
+    manager.errors = {"kill": ManagerError("denied")}
+    manager.timeline = {0: up(7), 0.5: DOWN, 10: up(8)}
+    script.kill(manager, is_ours=True)
+    manager.now = 10
+    with pytest.raises(ManagerError, match="denied"):
+        script.kill(manager, is_ours=True)
+
+
+@pytest.mark.parametrize(
+    ("previous_role", "reason", "orders"),
+    [
+        ("leader", "lost_quorum", ["stop", "kill"]),
+        ("", "recovery", ["stop", "kill"]),
+        ("", "startup", ["stop"]),
+        ("candidate", "election_lost", ["stop"]),
+    ],
+)
+def test_copy_that_zraft_has_not_started_is_only_asked_to_stop(manager, monkeypatch, previous_role, reason, orders):
+    for name, value in {"NODE": "n1", "PREV_ROLE": previous_role, "REASON": reason}.items():
+        monkeypatch.setenv(f"ZRAFT_{name}", value)
+    manager.timeline = {0: up(7), 0.5: DOWN}
+    assert script.main(["kill", "docker:web"]) == 0
+    assert manager.orders == orders
+
+
+def test_silent_manager_proves_no_stop(manager, monkeypatch, capsys):
+    monkeypatch.setenv("ZRAFT_NODE", "n1")
+    manager.timeline = {0: ManagerError("no answer")}
+    assert script.main(["kill", "docker:web"]) == 1
+    assert capsys.readouterr().err == "no answer\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("systemd:redis@$ZRAFT_NODE.service", "redis@n2.service"),
+        ("docker:${ZRAFT_NODE}_web", "n2_web"),
+        ("supervisord:redis:$ZRAFT_NODE", "redis:n2"),
+        ("supervisord:a;b", "a;b"),
+    ],
+)
+def test_node_in_a_name_is_replaced(text, name):
+    assert split(text, "n2") == (text.partition(":")[0], name)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["nginx", "podman:a", "docker:", "docker:a/../b", "docker:$HOME", "systemd:a*", "systemd:a b", "supervisord:web:*"],
+)
+def test_what_is_not_one_service_is_refused(text):
+    with pytest.raises(ValueError, match="service"):
+        split(text, "n1")
