@@ -70,6 +70,7 @@ def other_values(place: Path) -> dict:
         "hooks.backoff_max_ms": 3000,
         "hooks.stop_grace_ms": 60_000,
         "hooks.on_power_off_failure": "wait",
+        "hooks.managed": "docker:web-$ZRAFT_NODE",
         "log.level": "WARNING",
         "supervisor.control": f"ipc://{place}/other.sock",
         "security.key": pair.secret,
@@ -101,6 +102,7 @@ def test_each_option_is_in_effect_after_a_restart_or_named(clusters: Cluster) ->
         assert all(key in said for key in keys.split()) and "zraft " in said
         file.write_text(original)
     assert clusters.status()["n1"]["pid"] == pid
+    del values["hooks.managed"]  # It needs a manager; see tests/engines.
     of_a_pair = {key: values.pop(key) for key in ("hooks.power_off", "hooks.on_power_off_failure")}
     edit(clusters, values | {"nodes.priority": 7, "nodes.client": "ipc://run/new.client"})
     said, settings = clusters.run("cluster", "restart").stdout, running(clusters)

@@ -41,6 +41,7 @@ SAMPLES = {
     "hooks.check": ("{run: /h.sh, rise: 1}", config.HookCheck(("/h.sh",), rise=1)),
     "hooks.power_off": ("/o.sh", "/o.sh"),
     "hooks.on_power_off_failure": ("wait", "wait"),
+    "hooks.managed": ("docker:web", "docker:web"),
     "hooks.grace_ms": ("1", 1),
     "hooks.backoff_max_ms": ("2000", 2_000),
     "hooks.stop_grace_ms": ("300000", 300_000),

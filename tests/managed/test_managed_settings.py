@@ -11,7 +11,10 @@ from zraft.cli import commands
 from zraft.cluster import floating_ip
 from zraft.cluster.launch import UpOptions, prepare
 from zraft.config import Config, load
+from zraft.config.effective import differences, settings_of
 from zraft.config.job.definition import Job
+from zraft.config.job.edit import JobEdit
+from zraft.config.up_options import Additions
 from zraft.errors import ConfigError
 from zraft.floating_ip.address import parse_all
 from zraft.hooks.checking import manager_check
@@ -169,6 +172,22 @@ def test_advice_on_a_long_failover_names_the_flag():
     pair, service = (describe(loss_of(load(f"{name}/cluster.yaml", env={}))) for name in ("one", "two"))
     assert "use -- CMD or --managed" in pair
     assert service.endswith("about 15.7 s after the loss of its host")
+
+
+@pytest.mark.parametrize(
+    ("hooks", "edit", "variables", "origin"),
+    [
+        ("leader: /bin/true", JobEdit(managed="supervisord:a", directory="/usr"), {}, "--managed"),
+        ("managed: 'docker:a'", JobEdit(leader=Path("/bin/true")), {}, "--leader-script"),
+        ("", JobEdit(), {"ZRAFT_HOOKS_MANAGED": "docker:a"}, "ZRAFT_HOOKS_MANAGED"),
+    ],
+)
+def test_what_differs_from_the_file_has_its_flag_or_variable_as_origin(hooks, edit, variables, origin):
+    of_file = settings_of(by_hand(hooks))
+    running = settings_of(load(FILE, env=Additions().with_edit(edit).added_to(variables)))
+    changed = {key: new.origin for key, _, new in differences(of_file, running) if key in running}
+    assert "hooks.managed" in changed
+    assert set(changed.values()) == {origin}
 
 
 def test_both_hooks_get_the_variables():

@@ -208,10 +208,17 @@ class Settings:
         """Add the hooks of a managed service. Without one, a hook that lacks a command is a mistake."""
         if self.values[_MANAGED] is not None:
             self.job = with_supplied(self.job)
+            if _MANAGED in self.origins:
+                self.overrides_service(self.origins[_MANAGED])
         for key in _SUPPLIED:
             if isinstance(hook := self.values[key], HookProgram) and not hook.run:
                 self.mistakes.append(f"{self.sources[key]}: {key}: {_NO_RUN}")
                 self.values[key] = None
+
+    def overrides_service(self, origin: str) -> None:
+        """Record the flag or variable that gives or replaces a managed service as the origin of its two hooks too."""
+        for key in (_MANAGED, *(f"{hook}.*" for hook in _SUPPLIED)):
+            self.origins.setdefault(key, origin)
 
     def config(self, path: str, warnings: tuple[str, ...], warning_keys: tuple[str, ...] = ()) -> Config:
         """Return the configuration; call this only if there are no mistakes but `ignorable` ones."""

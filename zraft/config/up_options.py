@@ -139,6 +139,8 @@ class Additions(NamedTuple):
                 old = settings_in(before.scripts.get(part, type(new)()))
                 changed = [name for name, value in settings_in(new).items() if value != old[name]]
                 settings.origins |= {f"{place}.{name}": flag for name in ("cwd", *changed)}
+        if job.managed != before.managed:
+            settings.overrides_service(edit.flag_of("leader" if edit.managed is None else "managed"))
 
     def put_defaults(self, settings: Settings) -> None:
         """Set the options that still have no value."""
