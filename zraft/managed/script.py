@@ -76,7 +76,10 @@ class Run:
         while self._ask().phase is not Phase.DOWN:
             if time.monotonic() >= asked_at + ASK_S:
                 asked_at = time.monotonic()
-                self._service.begin_stop()
+                try:
+                    self._service.begin_stop()
+                except ManagerError as error:  # An exit would get the service killed, and the manager may return.
+                    _say(str(error))
             else:
                 time.sleep(LOOK_S / 2)
 

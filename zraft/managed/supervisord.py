@@ -12,6 +12,8 @@ from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from typing import Any
+from urllib.parse import urlsplit
+from xml.parsers.expat import ExpatError
 from xmlrpc import client as xmlrpc
 
 from zraft.managed.service import ManagerError, Phase, State
@@ -24,6 +26,7 @@ _BAD_NAME = 10
 _ALREADY_STARTED = 60
 _NOT_RUNNING = 70
 _PHASES = {"RUNNING": Phase.UP, "STOPPED": Phase.DOWN, "EXITED": Phase.DOWN, "FATAL": Phase.DOWN}
+_ELSEWHERE = "supervisord runs on another host, or in another container; run zraft beside it"
 
 
 class Program:
@@ -32,18 +35,23 @@ class Program:
     def __init__(self, name: str) -> None:
         self._name = name
         self._file, self._client = _client_settings()
+        self._last_pid = 0
 
     def state(self) -> State:
         """Ask the manager."""
-        info = self._call("getProcessInfo", self._name, harmless=(_BAD_NAME,))
-        if info is not None and info["statename"] == "EXITED":
+        info = first = self._info()
+        if first is not None and first["statename"] == "EXITED":
             # A stop cannot cancel the restart of such a program. supervisord decides on that after each request.
-            info = self._call("getProcessInfo", self._name, harmless=(_BAD_NAME,))
+            info = self._info()
         if info is None:
             return State(Phase.DOWN, result="removed")
         phase = _PHASES.get(info["statename"], Phase.CHANGING)
+        if info["statename"] == "EXITED" and (info["start"] != first["start"] or info["start"] == first["now"]):
+            phase = Phase.CHANGING  # It may have run again between the two answers, whose times are whole seconds.
+        # The time shows a run that was too short to be seen, and the pid shows a second run within one second.
+        self._last_pid = info["pid"] or self._last_pid
         result = info["spawnerr"] or f"{info['statename']}, exit status {info['exitstatus']}"
-        return State(phase, info["pid"], str(info["pid"] or ""), result)
+        return State(phase, info["pid"], f"{info['start']} {self._last_pid}", result)
 
     def start(self) -> None:
         """Have the manager start the program, if this user could kill it."""
@@ -57,6 +65,8 @@ class Program:
 
     def kill(self, state: State) -> None:
         """Kill the program's process group."""
+        if not _is_supervisord(self._call("getPID")):
+            raise ManagerError(_ELSEWHERE)
         self.sweep(state.pid)
 
     def sweep(self, pid: int) -> None:
@@ -75,6 +85,9 @@ class Program:
             return f"{self._name} starts by itself at a boot; set autostart=false for it, and run: supervisorctl update"
         return self._cannot_kill(settings)
 
+    def _info(self) -> Any:
+        return self._call("getProcessInfo", self._name, harmless=(_BAD_NAME,))
+
     def _settings(self) -> dict[str, Any]:
         group, _, name = self._name.rpartition(":")
         for each in self._call("getAllConfigInfo"):
@@ -88,10 +101,10 @@ class Program:
     def _cannot_kill(self, settings: dict[str, Any]) -> str:
         """Return why this process could not signal the program. Without a `user`, that runs as supervisord does."""
         uid = settings.get("uid", "none")
+        if not _is_supervisord(pid := self._call("getPID")):
+            return _ELSEWHERE
         try:
-            os.kill(self._call("getPID"), 0)
-        except ProcessLookupError:
-            return "supervisord runs on another host, or in another container; run zraft beside it"
+            os.kill(pid, 0)
         except PermissionError:
             uid = None if uid == "none" else uid
         if os.geteuid() == 0 or uid in ("none", os.geteuid()):
@@ -100,17 +113,11 @@ class Program:
 
     def _call(self, method: str, *arguments: str | bool, harmless: tuple[int, ...] = ()) -> Any:
         """Return the result of a method; None after one of the `harmless` faults."""
-        url = self._client.get("serverurl", "http://localhost:9001")
+        url = self._client["serverurl"]
         login = b64encode(f"{self._client.get('username', '')}:{self._client.get('password', '')}".encode()).decode()
         headers = {"Content-Type": "text/xml", "Authorization": f"Basic {login}"}
-        scheme, _, place = url.partition("://")
-        connection = (
-            UnixConnection(place, _ANSWER_S)
-            if scheme == "unix"
-            else HTTPConnection(place.rstrip("/"), timeout=_ANSWER_S)
-        )
         try:
-            with closing(connection):
+            with closing(_connection_to(url)) as connection:
                 connection.request("POST", "/RPC2", xmlrpc.dumps(arguments, f"supervisor.{method}").encode(), headers)
                 answer = connection.getresponse()
                 body = answer.read()
@@ -122,10 +129,32 @@ class Program:
             raise ManagerError(f"supervisord answers {answer.reason}; correct [supervisorctl] in {self._file}")
         try:
             return xmlrpc.loads(body)[0][0]
+        except (ExpatError, xmlrpc.ResponseError) as error:
+            raise ManagerError(f"{url} is not a supervisord; correct [supervisorctl] in {self._file}") from error
         except xmlrpc.Fault as fault:
             if fault.faultCode in harmless:
                 return None
             raise ManagerError(f"supervisord refuses: {fault.faultString}") from fault
+
+
+def _is_supervisord(pid: int) -> bool:
+    """Return whether supervisord's own pid names it on this host. If not, its other pids must not be killed here."""
+    try:
+        with open(f"/proc/{pid}/cmdline", "rb") as words:
+            return b"supervisor" in words.read()
+    except OSError:  # There may be no /proc, or one that hides other users' processes.
+        try:
+            with suppress(PermissionError):
+                os.kill(pid, 0)
+        except ProcessLookupError:
+            return False
+        return True
+
+
+def _connection_to(url: str) -> HTTPConnection:
+    if url.startswith("unix://"):
+        return UnixConnection(os.path.expanduser(url.removeprefix("unix://")), _ANSWER_S)
+    return HTTPConnection(urlsplit(url).netloc, timeout=_ANSWER_S)
 
 
 def _client_settings() -> tuple[str, dict[str, str]]:
@@ -142,7 +171,10 @@ def _client_settings() -> tuple[str, dict[str, str]]:
         written = {
             key: text for key, text in parser.items("supervisorctl") if key in ("serverurl", "username", "password")
         }
-        return file, {key: text % names for key, text in written.items()}
+        settings = {key: text % names for key, text in written.items()}
+        if not settings.setdefault("serverurl", "http://localhost:9001").startswith(("unix://", "http://")):
+            raise ManagerError(f"serverurl in {file} must begin with unix:// or http://")
+        return file, settings
     except OSError as error:
         raise ManagerError(f"{file} cannot be read: {error.strerror}; let this user read it") from error
     except KeyError as error:
