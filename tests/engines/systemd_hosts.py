@@ -92,6 +92,24 @@ class Hosts:
         return eventually(f"{name} has cleaned up", lambda: file.exists() and file.read_text().splitlines(), WAIT_S)
 
 
+def write(hosts, name, path, text):
+    hosts.run(name, f"sudo mkdir -p $(dirname {path}); echo {shlex.quote(text)} | sudo tee {path}")
+
+
+def lines(hosts, name):
+    file = hosts.box.shared / "out" / name
+    return file.read_text().splitlines() if file.exists() else []
+
+
+def stop_together(hosts, name, units):
+    """Stop units as shutdown.target does, and return when that began. ``systemctl stop`` has a transaction for each."""
+    write(hosts, name, "/etc/systemd/system/together.target", f"[Unit]\nConflicts={units}\nAfter={units}")
+    hosts.run(name, "sudo systemctl daemon-reload")
+    return float(
+        hosts.run(name, "date +%s.%N; sudo systemctl start together.target; sudo systemctl stop together.target")
+    )
+
+
 @contextmanager
 def three_hosts(job, *packages):
     """Give three hosts with these packages, whose nodes run under systemd. `job` has flags for ``init`` and ``join``."""
