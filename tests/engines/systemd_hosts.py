@@ -101,15 +101,6 @@ def lines(hosts, name):
     return file.read_text().splitlines() if file.exists() else []
 
 
-def stop_together(hosts, name, units):
-    """Stop units as shutdown.target does, and return when that began. ``systemctl stop`` has a transaction for each."""
-    write(hosts, name, "/etc/systemd/system/together.target", f"[Unit]\nConflicts={units}\nAfter={units}")
-    hosts.run(name, "sudo systemctl daemon-reload")
-    return float(
-        hosts.run(name, "date +%s.%N; sudo systemctl start together.target; sudo systemctl stop together.target")
-    )
-
-
 @contextmanager
 def three_hosts(job, *packages):
     """Give three hosts with these packages, whose nodes run under systemd. `job` has flags for ``init`` and ``join``."""

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.engines.box import ONLY_IN_SOAK, WAIT_S
-from tests.engines.systemd_hosts import ADDRESSES, INSTALL_UNIT, lines, stop_together, three_hosts, write
+from tests.engines.systemd_hosts import ADDRESSES, INSTALL_UNIT, lines, three_hosts, write
 from tests.promises.promises_pages import blocks
 from tests.support.awaiting import eventually
 
@@ -77,10 +77,8 @@ def other_than(name):
 
 
 def give(hosts, flags):
-    """Give the stopped job these flags on each host."""
-    hosts.until("a", "zraft job stop --strict")
     for name in ADDRESSES:
-        hosts.until(name, f"zraft job set {flags}")
+        hosts.run(name, f"zraft job set --watch 0 {flags}")
         hosts.run(name, INSTALL_UNIT)
 
 
@@ -166,8 +164,7 @@ class TestRedis:
     @pytest.fixture(scope="class", autouse=True)
     @classmethod
     def _redis(cls, hosts):
-        give(hosts, f"--managed systemd:{REDIS} --leader-check 'redis-cli ping'")
-        hosts.run("a", "zraft job start")
+        give(hosts, f"--managed systemd:{REDIS} --leader-check 'systemctl is-active {REDIS}'")
 
     @contextmanager
     def saving_slowly(self, hosts):
@@ -195,20 +192,17 @@ class TestRedis:
             hosts.run(old, "sudo systemctl stop zraft; [ $(systemctl show --value -p Result zraft) = success ]")
         hosts.run(old, "sudo systemctl start zraft")
 
-    def test_reboot_saves_all_keys(self, hosts):
+    @pytest.mark.parametrize("after", ["", "zraft.service"], ids=["both at once", "unit first"])
+    def test_reboot_saves_all_keys(self, hosts, after):
+        """If systemd stops the unit first, the health check fails while the node knows of no stop."""
         with self.saving_slowly(hosts) as old:
+            write(hosts, old, f"/run/systemd/system/{REDIS}.d/order.conf", f"[Unit]\nAfter={after}")
+            hosts.run(old, "sudo systemctl daemon-reload")
             hosts.attempt(old, "sudo systemctl reboot")
             hosts.running[old].wait(WAIT_S)
         hosts.boot(old)
         assert holder(hosts) != old
         assert hosts.attempt(old, f"systemctl is-active {REDIS}").stdout == "inactive\n"
-
-    def test_stop_of_the_unit_before_the_node_saves_all_keys(self, hosts):
-        """The health check fails meanwhile."""
-        with self.saving_slowly(hosts) as old:
-            write(hosts, old, f"{UNITS}/{REDIS}.d/order.conf", "[Unit]\nAfter=zraft.service")
-            stop_together(hosts, old, f"{REDIS} zraft.service polkit.service dbus.service dbus.socket")
-        hosts.run(old, f"sudo rm {UNITS}/{REDIS}.d/order.conf; sudo systemctl start dbus polkit zraft")
 
 
 class TestFaults:
@@ -216,6 +210,7 @@ class TestFaults:
     @classmethod
     def _app(cls, hosts):
         give(hosts, "--managed 'systemd:app@$ZRAFT_NODE' --leader-check none")
+        hosts.until("a", "zraft job stop --strict")
 
     @pytest.fixture(autouse=True)
     def _never_two_copies(self, hosts):

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from tests.engines.box import ONLY_IN_SOAK, WAIT_S
-from tests.engines.systemd_hosts import ADDRESSES, INSTALL_UNIT, lines, stop_together, three_hosts, write
+from tests.engines.systemd_hosts import ADDRESSES, INSTALL_UNIT, lines, three_hosts, write
 from tests.support.awaiting import eventually
 
 pytestmark = ONLY_IN_SOAK
@@ -43,6 +43,15 @@ START = "sudo systemctl start dbus polkit supervisor zraft"
 def order_after(hosts, name, unit, other):
     write(hosts, name, f"/etc/systemd/system/{unit}.service.d/order.conf", f"[Unit]\nAfter={other}")
     hosts.run(name, "sudo systemctl daemon-reload")
+
+
+def stop_together(hosts, name, units):
+    """Stop units as shutdown.target does, and return when that began. ``systemctl stop`` has a transaction for each."""
+    write(hosts, name, "/etc/systemd/system/together.target", f"[Unit]\nConflicts={units}\nAfter={units}")
+    hosts.run(name, "sudo systemctl daemon-reload")
+    return float(
+        hosts.run(name, "date +%s.%N; sudo systemctl start together.target; sudo systemctl stop together.target")
+    )
 
 
 def start_under(hosts, manager):

@@ -58,7 +58,7 @@ class Run:
         asked_at = -inf
         is_up = False
         while not self._is_told_to_stop():
-            if not is_up or time.monotonic() >= asked_at + ASK_S or not _is_alive(self._pid):
+            if not is_up or time.monotonic() >= asked_at + ASK_S or (self._pid and not _is_alive(self._pid)):
                 asked_at = time.monotonic()
                 state = self._ask()
                 is_up = state.phase is Phase.UP

@@ -6,6 +6,7 @@
 * `hooks`: passes the results of hooks and checks to the replica. `preflight_watch` checks that the job could start.
   `job_restart` serves ``zraft job restart``, and `job_reload` takes a new job. Both use `background_reads`.
   `cleanup_look` checks the follower hook before a request stops the job.
+  `shutdown_watch` excuses the health check of a managed unit while the host shuts down.
 * `health`: the process's part of the status. `housekeeping` does the periodic work, and `clean_stop` ends the loop.
 * `assembly`: builds all these, with parts from `bootstrap`. `server` runs the process.
 * `first_start`: refuses to start beside members whose release is too old. `boot_record` notices a reboot.

@@ -32,6 +32,7 @@ from zraft.node import bootstrap
 from zraft.node.boot_record import rebooted_term
 from zraft.node.reporting import log_sinks
 from zraft.node.reporting.event_file import EventFile
+from zraft.node.shutdown_watch import ShutdownWatch
 from zraft.raft.types import NodeId, Term
 from zraft.replica import log_text
 from zraft.replica.environment import Guard
@@ -118,6 +119,7 @@ class HostChecks:
         self.checkup = bootstrap.health_check(config, node_id)
         self.links = bootstrap.link_watch(config)
         self.preflight = bootstrap.preflight_watch(config, node_id)
+        self.shutdown = ShutdownWatch() if (self.job.managed or "").startswith("systemd:") else None
         self.job_warnings = node_warnings(config, os.environ)
         """What the job lacks on this node, as found at the start or when the files were last read."""
 
@@ -252,7 +254,10 @@ class Scripts(msgspec.Struct):
         checks = self.job.checks
         checkup = checks.checkup
         links = checks.links
-        if checkup is not None and checkup.turn(now, self.scheduler.node_condition.check_context):
+        context = self.scheduler.node_condition.check_context
+        if checkup is not None and checks.shutdown is not None:
+            context = checks.shutdown.context_for(context, checkup.result, now)
+        if checkup is not None and checkup.turn(now, context):
             self.replica.placement.fitness_changed()
         if links is not None and checks.take_link_state(links.state):
             self.replica.placement.fitness_changed()
