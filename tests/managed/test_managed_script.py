@@ -111,6 +111,21 @@ def test_manager_that_is_gone_with_its_service_is_a_failure(manager):
         manager.watch(until_s=30)
 
 
+def test_workers_are_swept_although_the_manager_is_gone(manager):
+    manager.timeline = {0: up(7), 5: ManagerError("no answer")}
+    with pytest.raises(ManagerError):
+        manager.watch(until_s=100)
+    assert manager.orders == ["start", "sweep 7"]
+
+
+def test_planned_stop_outlasts_a_manager_that_is_away(manager):
+    manager.timeline = {0: up(7), 1: ManagerError("no answer"), 9: DOWN}
+    manager.living = {7}
+    manager.errors = {"stop": ManagerError("no answer")}
+    script.Run(manager, lambda: True).stop()
+    assert manager.now >= 9
+
+
 def test_planned_stop_waits_for_the_manager_and_never_kills(manager):
     manager.timeline = {0: up(7), 1: State(Phase.CHANGING, 7), 90: DOWN}
     script.Run(manager, lambda: True).stop()

@@ -89,6 +89,7 @@ class Run:
             state = self._service.state()
         except ManagerError as error:
             if not _is_alive(self._pid):
+                self._service.sweep(self._pid)
                 raise
             _say(f"{error}; its service still runs")
             time.sleep(ASK_S / 2)
