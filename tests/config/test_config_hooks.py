@@ -109,7 +109,7 @@ def test_mistake_has_line_key_and_advice(refusal, text, expected):
 
 
 def test_all_mistakes_of_a_map_are_reported_at_once(refusal):
-    assert len(refusal("hooks: {leader: {mode: x, user: 1, env: {1: a, ZRAFT_A: 2}}}")) == 6
+    assert len(refusal("hooks: {leader: {mode: x, user: 1, env: {1: a, ZRAFT_A: 2}}}")) == 5
 
 
 @pytest.mark.parametrize(

@@ -180,8 +180,8 @@ def test_variable_with_the_env_of_a_hook_is_refused(tmp_path, monkeypatch, no_va
 def test_overridden_hook_variable_with_a_mistake_is_refused(tmp_path, monkeypatch, no_variables):
     settings = config.load(tmp_path / "c.yaml", text=NODE, env={})
     monkeypatch.setenv("ZRAFT_HOOKS_LEADER", "/bin/true")
-    monkeypatch.setenv("ZRAFT_SCRIPT_LEADER_PATH", "{env: {PW: hunter2}}")
-    with pytest.raises(ConfigError, match="run: missing"):
+    monkeypatch.setenv("ZRAFT_SCRIPT_LEADER_PATH", "{run: /bin/env, env: {PW: hunter2}, user: 1}")
+    with pytest.raises(ConfigError, match="must be text"):
         unit_text(settings, "n1")
 
 

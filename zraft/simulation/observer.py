@@ -73,10 +73,8 @@ class Observer:
 
     def emit(self, event: Event) -> None:
         """Record an event of a node, without the time that its guard has read from the host's own clock."""
-        if "at_ms" in event.data:
-            data = {key: each for key, each in event.data.items() if key != "at_ms"}
-            event = msgspec.structs.replace(event, data=data)
-        self._record(int(self._timeline.now), event)
+        data = {key: each for key, each in event.data.items() if key != "at_ms"}
+        self._record(int(self._timeline.now), msgspec.structs.replace(event, data=data))
 
     def broken(self, violation: str) -> None:
         """Record that a guarantee was broken."""
