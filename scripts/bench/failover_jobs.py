@@ -5,7 +5,7 @@
 * The gap of the job lasts from the fault to the next start. The job exits at once on SIGTERM, and the hooks do no work.
 * The gap in writes is the longest time between two answers to a client on a standby's host, which puts without a pause.
 
-The runs do not overlap. Each takes about four minutes, of which the power cut of the default hooks takes 89 s.
+The runs do not overlap. Each takes about four minutes, of which the power cut of the default hooks takes 83 s.
 """
 
 import os

@@ -8,7 +8,7 @@
 * The gap lasts from the fault to the first report of another host. A frozen host then resumes, if it still has power.
   The copies are the hosts that report in the next two seconds.
 
-The four cases have a cluster each, and run side by side. A run takes 100 s, since a case without the hook takes 89 s.
+The four cases have a cluster each, and run side by side. A run takes 100 s, since a case without the hook takes 83 s.
 """
 
 import os

@@ -68,10 +68,10 @@ def test_check_describes_programs_and_handover_time(shell: Shell) -> None:
         f"Health check:   {shell.script} -q",
         "                every 2 s, timeout 5 s",
         "                unfit after 3 failures in a row, fit after 4 successes",
-        "If the leader's host is lost, the next leader waits 18.3 s:",
+        "If the leader's host is lost, the next leader waits 12.2 s:",
         "    3 s  follower hook timeout (--follower-timeout)",
-        "   11 s  two grace periods, with margins (--grace)",
-        "  4.3 s  detection and clock drift",
+        "    6 s  grace period, with margins (--grace)",
+        "  3.2 s  detection and clock drift",
     ]
 
 

@@ -13,9 +13,11 @@ from tests.discovery.conftest import name  # noqa: F401 - a fixture
 from tests.node.node_rig import NodeRig
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.cluster_rig import temporary_cluster
-from tests.support.executables import write_program
+from tests.support.executables import write_program, write_script
 from tests.support.ports import free_ports_in_a_row
+from tests.support.sandbox import kill_all
 from zraft import Client
+from zraft.cluster.faults import cut_links, links_between
 from zraft.config.secret import write_secret
 from zraft.keys import new_pair
 
@@ -24,6 +26,10 @@ pytestmark = [pytest.mark.processes, pytest.mark.timeout(200)]
 
 LEADS = """cd {place}; mkdir held || touch overlap
 trap 'rmdir held; exit' TERM; echo "$ZRAFT_TERM" >> terms; sleep 600 & wait"""
+STUBBORN_DAEMON = """trap '' TERM
+(flock -n 9 || touch overlap; echo "$ZRAFT_NODE" > holder; exec sleep 600) 9> lock &"""
+STUBBORN_STOP = """[ -e "$ZRAFT_NODE.hangs" ] || exit 0
+trap '' TERM; sleep 600"""
 OLD_COMMANDS = (
     *("status --json", "status a", "kv put old 1", "kv get old", "leader", "leaders", "elections", "events"),
     *("hooks history", "member list", "log show a", "verify", "snapshot save stopped.snap"),
@@ -137,6 +143,40 @@ def test_pair_with_a_slow_stop_never_overlaps_during_the_upgrade() -> None:
             move_to(host)
             move_to("c" if host == "b" else "b")
         assert not (hosts.place / "overlap").exists()
+
+
+@pytest.mark.parametrize("old_nodes", [("n1",), ("n2", "n3")], ids=["old holder", "new holder"])
+def test_pair_does_not_overlap_in_a_partition_between_releases(old_nodes: tuple[str, ...]) -> None:
+    """The next leader waits as long as the holder's release needs to kill a daemon whose follower hook hangs.
+
+    Without an allowance for clocks, a wait that is one grace period too short starts a second copy.
+    """
+    with temporary_cluster("zp") as commands:
+        place = commands.place
+        old = old_code(place)
+        hooks = {
+            "leader": str(write_script(place / "start", STUBBORN_DAEMON)),
+            "follower": {"run": str(write_script(place / "stop", STUBBORN_STOP)), "timeout_ms": 1_000},
+            "grace_ms": 3_000,
+            "clock_drift_max": 0,
+        }
+        rig = NodeRig(place, hooks=hooks, cluster={"faults": "enabled"})
+        commands.environment["ZRAFT_CONFIG"] = str(rig.file)
+        holder = place / "holder"
+        holder.touch()
+        try:
+            for node in rig.ids:
+                rig.start(node, **(old if node in old_nodes else {}))
+            eventually("the verdict is OK", lambda: commands.run("status", "--strict", code=None).returncode == 0)
+            commands.run("leader", "--transfer", "n1")
+            eventually("the daemon runs on n1", lambda: holder.read_text() == "n1\n")
+            (place / "n1.hangs").touch()
+            cut_links(rig.config, links_between(rig.ids, [["n1"]]))
+            eventually("the daemon runs on another node", lambda: holder.read_text() in ("n2\n", "n3\n"))
+            assert not (place / "overlap").exists()
+        finally:
+            kill_all(place)  # The daemon and the hook would take their grace periods.
+            rig.destroy()
 
 
 def test_cluster_of_replicas_is_upgraded(name, monkeypatch) -> None:  # noqa: F811

@@ -15,7 +15,7 @@ In searches with `Bounds.blocks`, the follower hook has its default ``on_failure
 has ``retry``. If it blocks, the job is in effect until that hook has *succeeded* and no process is left, or the host is
 off. With the mode ``any``, the leader hook may exit with 0 and leave a daemon. These searches also check:
 
-- The daemon gets no signal before the follower hook has ended, or has used up its timeout and grace period. Until the
+- The daemon gets no signal before the follower hook has ended, or has used up its timeout. Until the
   daemon is gone, no notice is sent, no success is reported, and no other hook starts (step 12).
 - A leader's wait lasts exactly the handover time from the first later election or the last "may be up", and a shorter
   time from its own election (step 3). It has no end after a failure (step 11).

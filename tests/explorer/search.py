@@ -147,7 +147,7 @@ SHORT = (
     RELOAD._replace(ticks=1, finishes=1, purpose=(*_RELOADS, *_FINISHED_RELOADS)),
     DAEMON._replace(faults=1, reloads=1, change=Change.REPAIR, purpose=(Situation.REPAIR, Situation.END_OF_BLOCK)),
 )
-"""The searches of continuous integration. The handover takes `yield_ticks` + 1, or + 3 if it includes the cleanup."""
+"""The searches of continuous integration. The handover takes `yield_ticks` + 1, or + 2 if it includes the cleanup."""
 LONG = (
     Bounds(Mode.SERVICE, ticks=2, faults=1, purpose=_OF_A_SERVICE),
     Bounds(

@@ -17,9 +17,9 @@ def load(place, hooks, more="membership: {file: members.yaml}"):
     ("hooks", "seconds", "setting"),
     [
         ("leader: /a", "8.9", None),
-        (f"{ONESHOT}, follower: /b", "89.0", "hooks.follower.timeout_ms"),
-        (f"{ONESHOT}, follower: {{run: /b, timeout_ms: 6000}}", "23.0", "hooks.grace_ms"),
-        (f"{ONESHOT}, follower: {{run: /b, timeout_ms: 6000}}, stop: /c", "89.0", "hooks.stop.timeout_ms"),
+        (f"{ONESHOT}, follower: /b", "82.9", "hooks.follower.timeout_ms"),
+        (f"{ONESHOT}, follower: {{run: /b, timeout_ms: 6000}}, grace_ms: 10000", "23.0", "hooks.grace_ms"),
+        (f"{ONESHOT}, follower: {{run: /b, timeout_ms: 6000}}, stop: /c", "82.9", "hooks.stop.timeout_ms"),
         ("leader: /a, yield_after_ms: 12500", "23.0", "hooks.yield_after_ms"),
         ("leader: /a, clock_drift_max: 0.5", "20.5", "hooks.clock_drift_max"),
     ],

@@ -69,8 +69,8 @@ def test_otherwise_the_leader_hook_is_ended_first(has_launched, spares):
 def test_daemon_is_signalled_in_time_although_the_cleanup_hangs():
     guard = leading()
     guard.turn(1_100)
-    assert those(guard, Park) == [Park("deadline", 100, 1_000 + 10_000 + GRACE_MS)]
-    guard.turn(10_000 + GRACE_MS - 101)
+    assert those(guard, Park) == [Park("deadline", 100, 1_000 + 10_000)]
+    guard.turn(10_000 - 101)
     assert those(guard, EndParked) == []
     guard.turn(51)
     assert those(guard, EndParked) == [EndParked(GRACE_MS - 50)]

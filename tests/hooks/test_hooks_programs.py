@@ -70,14 +70,14 @@ def test_yield_after_defaults_to_longest_election_timeout(load: Load) -> None:
 def test_oneshot_cleanup_counts_towards_handover(load: Load) -> None:
     found = load("hooks: {leader: {run: good.sh, mode: oneshot}, follower: {run: good.sh, timeout_ms: 3000}}")
     settings = hook_settings(found, "n1", {})
-    assert settings.handover_ms == 1_000 + 5_000 + 500 + 3_000 + 5_000 + 500
+    assert settings.handover_ms == 1_000 + 5_000 + 500 + 3_000 + 500
     assert [part.what for part in parts(settings)][3:] == ["follower", "grace", "kill margin"]
 
 
 def test_slower_cleanup_of_oneshot_counts(load: Load) -> None:
     cleanup_hooks = "follower: {run: good.sh, timeout_ms: 1000}, stop: {run: good.sh, timeout_ms: 20000}"
     settings = hook_settings(load(f"hooks: {{leader: {{run: good.sh, mode: oneshot}}, {cleanup_hooks}}}"), "n1", {})
-    assert settings.handover_ms == 1_000 + 5_000 + 500 + 20_000 + 5_000 + 500
+    assert settings.handover_ms == 1_000 + 5_000 + 500 + 20_000 + 500
     assert parts(settings)[3] == ("stop", 20_000)
 
 

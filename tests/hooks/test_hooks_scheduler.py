@@ -387,9 +387,9 @@ def test_unbounded_lease_needs_proof_or_removal() -> None:
 
 def test_handover_is_sum_of_its_parts() -> None:
     assert scheduler({"leader": BOTH["leader"]}).settings.handover_ms == 1_000 + 5_000 + 500
-    assert scheduler().settings.handover_ms == 6_500 + 60_000 + 5_000 + 500
+    assert scheduler().settings.handover_ms == 6_500 + 60_000 + 500
     lasting = BOTH | {"leader": Program(("/hooks/lead",), mode=Mode.ONESHOT)}
-    assert scheduler(lasting).settings.handover_ms == 6_500 + 60_000 + 5_000 + 500
+    assert scheduler(lasting).settings.handover_ms == 6_500 + 60_000 + 500
     assert scheduler({"leader": lasting["leader"]}).settings.handover_ms == 6_500
 
 

@@ -22,7 +22,7 @@ NODES = (
 )
 PATHS = {"ZRAFT_SCRIPT_LEADER_PATH": "/start", "ZRAFT_SCRIPT_FOLLOWER_PATH": "/stop"}
 SHORT_MS = 6_500
-LONG_MS = 72_000
+LONG_MS = 67_000
 
 
 def configured(place: Path, hooks: str, env: dict[str, str] | None = None) -> Config:

@@ -94,10 +94,10 @@ def test_hooks_check_prints_the_notes_on_one_machine(tmp_path, capsys, count, ex
 @pytest.mark.parametrize(
     ("hooks", "seconds", "setting"),
     [
-        ({"follower": "/stop"}, 89, "--follower-timeout"),
-        ({"follower": {"run": "/stop", "timeout_ms": 2_000}}, 18, "--grace"),
-        ({"follower": SAMPLES["follower"]}, 89, "hooks.timeout_ms"),
-        ({"stop": "/stop"}, 89, "hooks.stop.timeout_ms"),
+        ({"follower": "/stop"}, 83, "--follower-timeout"),
+        ({"follower": {"run": "/stop", "timeout_ms": 2_000}, "grace_ms": 10_000}, 18, "--grace"),
+        ({"follower": SAMPLES["follower"]}, 83, "hooks.timeout_ms"),
+        ({"stop": "/stop"}, 83, "hooks.stop.timeout_ms"),
     ],
 )
 def test_failover_note_names_the_setting_that_counts_most(hooks, seconds, setting):

@@ -183,7 +183,7 @@ def test_only_the_removal_of_an_awaited_holder_needs_confirmation(waiting):
 
 
 @pytest.mark.parametrize(
-    ("policy", "text"), [("wait", "If the power-off hook fails, the next leader waits 88 s"), ("block", "not start")]
+    ("policy", "text"), [("wait", "If the power-off hook fails, the next leader waits 81.9 s"), ("block", "not start")]
 )
 def test_predictions_end_with_the_power_off(configured, policy, text):
     config = configured(f"{PAIR}{HOOK}  on_power_off_failure: {policy}\n")

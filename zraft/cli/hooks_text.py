@@ -148,7 +148,7 @@ def _wait_lines(config: Config, settings: HookSettings) -> Iterator[str]:
         setting = "--follower-timeout" if hook == "follower" else f"hooks.{hook}.timeout_ms"
         shares = [
             (timeout_ms, f"{hook_name(hook)} timeout ({setting})"),
-            (2 * termination_ms, "two grace periods, with margins (--grace)"),
+            (termination_ms + settings.kill_margin_ms, "grace period, with margins (--grace)"),
         ]
     total_ms = waits_ms(settings)
     shares.append((total_ms - sum(ms for ms, _ in shares), "detection and clock drift"))

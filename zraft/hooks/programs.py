@@ -291,8 +291,9 @@ class HookSettings(msgspec.Struct, frozen=True, dict=True):
         """How long hooks of this node can have effects after the next leader has won, by this node's clock."""
         span = self.yield_after_ms + self.grace_ms + self.kill_margin_ms
         if self.cleanup.timed is not None:
-            # The effects last until a cleanup hook has undone them, and that hook may have to be killed too.
-            span += (self.programs[self.cleanup.timed].timeout_ms or 0) + self.grace_ms + self.kill_margin_ms
+            # The effects last until a cleanup hook has undone them. The one grace period comes before that hook, or
+            # after it for a parked run (step 12 in `zraft.hooks.deciding.guarantee`).
+            span += (self.programs[self.cleanup.timed].timeout_ms or 0) + self.kill_margin_ms
         return span
 
 

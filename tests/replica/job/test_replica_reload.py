@@ -66,7 +66,7 @@ def test_job_stays_on_its_node_and_gets_a_lease_of_its_own(hosts):
     assert ran(n1) == ["/stop", "/new-stop", "/new-start"]
     assert ran(hosts["n2"]) == ["/new-stop"]
     lease = n1.machines.lease_state.held.lease
-    assert (lease.term, lease.handover_ms) == (term + 1, old_ms + 2 * 6_990)
+    assert (lease.term, lease.handover_ms) == (term + 1, old_ms + 6_990)
     assert [each.data["what"] for each in n1.events if each.kind == "job"] == [JobChange.CHANGED]
 
 

@@ -90,16 +90,20 @@ Why the lease is safe:
     up. Its node says so in each report, and its guard by *signs of life*. After a report of a failure, no time ends the
     wait. That is a cleanup that has failed, or a process that the guard may not kill.
 
-    ``handover_ms`` includes the cleanup's timeout and its grace period. So a silent host whose cleanup succeeds in time
-    is down when the wait ends. If it fails there, nothing can tell the leader; only a power-off hook covers that.
+    ``handover_ms`` adds the cleanup's timeout and a second margin to the times of step 1. The cleanup starts at the
+    latest when the leader hook is gone. So a silent host whose cleanup succeeds in time is down when the wait ends. If
+    it fails or times out there, nothing can tell the leader; only a power-off hook covers that. So the wait does not
+    include the grace period of a cleanup that has timed out.
 
     The wait is by time alone in two cases. A process that survives SIGKILL hangs in the kernel, and runs no more code.
     Or no node that answers this leader has heard of the failure (step 15).
 12. A leader hook that has exited with 0 may have left a daemon, which the cleanup must find alive. So the guard *parks*
     that run in place of ending it, and starts the cleanup. Step 1 then holds with the longer ``handover_ms``:
 
-    * The daemon gets its stop signal when the cleanup has ended, and at the latest after the cleanup's timeout and one
-      grace period. Its keeper knows that time too. SIGKILL follows after the second grace period.
+    * The daemon gets its stop signal when the cleanup has ended, and at the latest one timeout of the cleanup after the
+      lease has closed. Its keeper knows that time too. SIGKILL follows after the grace period.
+    * The cleanup of a parked run starts at once, without waiting for a grace period. So a run uses that period either
+      before its cleanup or after it, and ``handover_ms`` counts it once.
     * Until the parked run is over, the cleanup does not count as ended. So no notice is sent, no success is reported,
       and no other hook starts.
 13. With a power-off hook, silence ends no wait either: the leader turns the holder's host off. Step 11 applies instead
@@ -170,10 +174,10 @@ class Part(NamedTuple):
 
 def parts(settings: HookSettings) -> list[Part]:
     """Return the parts that add up to `HookSettings.handover_ms`."""
-    end = [Part("grace", settings.grace_ms), Part("kill margin", settings.kill_margin_ms)]
-    found = [Part("yield after", settings.yield_after_ms), *end]
+    margin = Part("kill margin", settings.kill_margin_ms)
+    found = [Part("yield after", settings.yield_after_ms), Part("grace", settings.grace_ms), margin]
     if (hook := settings.cleanup.timed) is not None:
-        found += [Part(hook, settings.programs[hook].timeout_ms or 0), *end]
+        found += [Part(hook, settings.programs[hook].timeout_ms or 0), margin]
     assert sum(part.ms for part in found) == settings.handover_ms, "the parts do not add up to handover_ms"
     return found
 

@@ -488,7 +488,8 @@ class RunQueue:
         self.parked = self.active
         self.active = None
         self._has_launched = False
-        self._parked_until = now_ms - late_ms + (cleanup["timeout_ms"] or 0) + cleanup["grace_ms"]
+        # `HookSettings.handover_ms` leaves only the daemon's own grace period after this.
+        self._parked_until = now_ms - late_ms + (cleanup["timeout_ms"] or 0)
         self._actions.append(Park(reason, late_ms, int(self._parked_until)))
 
     def _end_parked(self, late_ms: int = 0) -> None:
