@@ -71,7 +71,7 @@ def test_oneshot_cleanup_counts_towards_handover(load: Load) -> None:
     found = load("hooks: {leader: {run: good.sh, mode: oneshot}, follower: {run: good.sh, timeout_ms: 3000}}")
     settings = hook_settings(found, "n1", {})
     assert settings.handover_ms == 1_000 + 5_000 + 500 + 3_000 + 500
-    assert [part.what for part in parts(settings)][3:] == ["follower", "grace", "kill margin"]
+    assert [part.what for part in parts(settings)][3:] == ["follower", "kill margin"]
 
 
 def test_slower_cleanup_of_oneshot_counts(load: Load) -> None:
