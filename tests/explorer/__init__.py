@@ -65,7 +65,7 @@ host loses power and may boot. With a power-off hook, it also freezes and may re
 - There is no keeper. ``scripts/faults/overlaps --long-stops`` checks that it ends the job of a frozen guard.
 - An order reaches the guard at once, and a killed process is gone at once.
 - Each node may always start the job. Fitness only withholds starts, so `Placement` does not run.
-- With ``retry``, a ``oneshot`` job is in effect until a follower hook has ended, with whatever result.
+- With ``retry``, a ``oneshot`` job is in effect until a follower hook has ended, with whatever result, or timed out.
 - The power-off hook exits with 0 only after it has turned its target off.
 - The operator's word is true when it is first given. A service does not start by itself at a boot.
 

@@ -431,8 +431,16 @@ class Host:
 
     @property
     def is_in_effect(self) -> bool:
-        """Whether a leader hook runs here, or has left effects."""
-        return self._has_effects
+        """Whether a leader hook runs here, or has left effects whose cleanup has neither ended nor timed out."""
+        return self._has_effects and not self._is_cleanup_overdue
+
+    @property
+    def _is_cleanup_overdue(self) -> bool:
+        """Whether the follower hook that undoes the effects has timed out, and still runs."""
+        script = self.script
+        if script is None or not self._has_effects:
+            return False
+        return script.order["event"] == "follower" and script.reason == "timeout"
 
     # -- the interfaces Clock and Guard --------------------------------------------------------------------------------
 
@@ -554,6 +562,7 @@ class Host:
 
     def _release(self, queue: RunQueue, claim: LeaseClaim) -> None:
         """Send the notice for a lease. Which of its two secrets is revealed says whether the node has exited."""
+        assert not self._is_cleanup_overdue, "a notice is sent while the follower hook still runs"
         secret = claim["died" if queue.closed else "released"]
         self.notices |= {Notice(claim["term"], bytes.fromhex(secret))}
         self._report(queue, Released(claim["term"], claim["released"]))

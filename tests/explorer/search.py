@@ -138,7 +138,7 @@ SHORT = (
     Bounds(Mode.ANY, ticks=0, faults=1, terms=2, stops=1, blocks=True, purpose=(*_STOPS, Situation.BLOCK)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, terms=2, blocks=True, purpose=(*_FAULTS, *_CLEAN_STOPS, Situation.BLOCK)),
     FAILED_STOP,
-    Bounds(Mode.ONESHOT, ticks=6, faults=0, blocks=True, is_holder_lost=True, purpose=(Situation.SHORTER_WAIT,)),
+    Bounds(Mode.ONESHOT, ticks=5, faults=0, blocks=True, is_holder_lost=True, purpose=(Situation.SHORTER_WAIT,)),
     Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, finishes=0, purpose=(Situation.FINISH_AFTER_PAUSE,)),
     RELOAD._replace(ticks=3, purpose=(*_RELOADS, *_HANDOVERS)),
     RELOAD._replace(faults=1, purpose=(*_RELOADS, *_DISTURBED_RELOADS)),

@@ -19,7 +19,7 @@ from zraft.wire.script_lease import Notice
 
 DUE_AFTER_MS = TICK_MS
 """How long the lease holder must at least have been silent before the power-off hook may start."""
-LEASE_WAIT_MS = 4 * TICK_MS
+LEASE_WAIT_MS = 3 * TICK_MS
 """The longer silence that is needed if the lease holder has sent nothing at all, or has outlived its term."""
 
 

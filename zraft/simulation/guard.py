@@ -438,6 +438,8 @@ class SimulatedGuard:
             self._after(grace_ms, lambda: self._ended(order, why, None))
             return None
         self._ending = why
+        if why == "timeout" and order["event"] in CLEANUP_EVENTS and self._queue.parked is None:
+            self._scripts.ended(self, order["event"])  # The lease does not cover the grace period of such a cleanup.
         delay = order["grace_ms"] if self._stubborn else self._random.uniform(0, order["grace_ms"])
         self._after(min(delay, grace_ms), lambda: self._ended(order, why, None))
         return None
