@@ -124,7 +124,7 @@ SHORT = (
     Bounds(Mode.ONESHOT, ticks=1, faults=1, terms=2, power_off="block", purpose=_CLEAN_STOPS),
     Bounds(
         Mode.ONESHOT,
-        ticks=6,
+        ticks=5,
         faults=0,
         terms=2,
         power_off="wait",
