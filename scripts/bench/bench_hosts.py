@@ -3,28 +3,63 @@
 import random
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from tests.promises.promises_bridge import Bridge, Machine
 from tests.promises.promises_hosts import this_host
 from tests.support.awaiting import eventually
+from tests.support.executables import write_script
 from tests.support.sandbox import Sandbox, sandbox
 
 PATIENCE_S = 150
 RECORD = 'echo "$ZRAFT_NODE $(date +%s.%N)" >> "${ZRAFT_CONFIG%/*}/../../starts"'
+_SUPERVISORD = """
+[supervisord]
+logfile = {own}/log
+pidfile = {own}/pid
+childlogdir = {own}
+[unix_http_server]
+file = {own}/socket
+[supervisorctl]
+serverurl = unix://{own}/socket
+[rpcinterface:supervisor]
+supervisor.rpcinterface_factory = supervisor.rpcinterface:make_main_rpcinterface
+[program:app]
+command = {own}/app
+autostart = false
+"""
 
 
 @contextmanager
-def joined_hosts(*flags: str) -> Iterator[tuple[Bridge, list[Machine]]]:
-    """Give a new bridge and its hosts, after ``zraft init`` and ``zraft join`` with these flags."""
+def joined_hosts(
+    *flags: str, boot: Callable[[Machine], None] = lambda _: None
+) -> Iterator[tuple[Bridge, list[Machine]]]:
+    """Give a new bridge and its hosts, after `boot`, and ``zraft init`` and ``zraft join`` with these flags."""
     with sandbox("zb") as path, this_host(Sandbox.with_tmp(path)) as here:
         bridge = Bridge(here)
         first, *others = hosts = [bridge.machine(name) for name in "abc"]
+        for host in hosts:
+            boot(host)
         token = re.findall(r"zraft1\w+", first.zraft("init", "--listen", f"tcp://{first.address}:7100", *flags))[0]
         for host in others:
             host.zraft("join", token, "--listen", f"tcp://{host.address}:7100", *flags)
         yield bridge, hosts
+
+
+def start_supervisord(host: Machine) -> None:
+    """Give a host its own ``/etc/supervisor``, whose program ``app`` records its starts, and start supervisord."""
+    own = host.directory / "supervisor"
+    if not own.exists():
+        own.mkdir()
+        write_script(own / "app", f'echo "{host.name} $(date +%s.%N)" >> {host.place.path}/starts; exec sleep 3600')
+        (own / "supervisord.conf").write_text(_SUPERVISORD.format(own=own))
+        host.run("mount", "--bind", own, "/etc/supervisor")
+    host.run("supervisord", "-c", own / "supervisord.conf")
+    eventually(
+        "supervisord answers",
+        lambda: "STOPPED" in host.run("supervisorctl", "-c", own / "supervisord.conf", "status", code=None),
+    )
 
 
 class Starts:

@@ -3,6 +3,7 @@
 * A crash is SIGKILL of the leader's node, and a freeze is SIGSTOP. Its guard keeps working in both.
 * A power cut takes the link of the leader's host down, and then kills all processes there.
 * The gap of the job lasts from the fault to the next start. The job exits at once on SIGTERM, and the hooks do no work.
+* The managed service is such a job under supervisord. Each host has its own supervisord, which a power cut kills too.
 * The gap in writes is the longest time between two answers to a client on a standby's host, which puts without a pause.
 
 The runs do not overlap. Each takes about four minutes, of which the power cut of the default hooks takes 83 s.
@@ -16,9 +17,10 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import NamedTuple
 
-from bench_hosts import RECORD, Starts, joined_hosts
+from bench_hosts import RECORD, Starts, joined_hosts, start_supervisord
 
 from tests.promises.promises_bridge import Machine
 from tests.support.executables import write_script
@@ -26,6 +28,7 @@ from tests.support.sandbox import sandbox
 
 DEFAULT = "job, defaults"
 TUNED = "job, --grace 1"
+MANAGED = "--managed, defaults"
 POWER_CUT = "power cut"
 WRITER = """
 import select, sys, time, zraft
@@ -54,21 +57,25 @@ class Gaps(NamedTuple):
     job_s: float
 
 
-def table(count: int) -> Iterator[str]:
-    """Yield a line for each setup and fault, from `count` runs."""
+def table(count: int, *, only: str | None = None) -> Iterator[str]:
+    """Yield a line for each setup and fault, from `count` runs. `only` chooses one setup."""
     yield f"failover on three hosts, median of {count}, in seconds"
     yield f"  {'':50}{'writes':>8}{'job':>8}{'least':>8}{'most':>8}"
-    faults: dict[str, Fault] = {"crash": _crashed, "freeze": _frozen, POWER_CUT: _without_power}
     medians = {}
     for setup, flags in _setups():
-        with joined_hosts(*flags) as (_, hosts):
+        if only not in (None, setup):
+            continue
+        boot = start_supervisord if setup == MANAGED else lambda _: None
+        faults: dict[str, Fault] = {"crash": _crashed, "freeze": _frozen, POWER_CUT: partial(_without_power, boot)}
+        with joined_hosts(*flags, boot=boot) as (_, hosts):
             for name, fault in faults.items():
                 writes, job = zip(*(_measure(hosts, fault) for _ in range(count)), strict=True)
                 medians[setup, name] = statistics.median(job)
                 figures = (statistics.median(writes), statistics.median(job), min(job), max(job))
                 yield f"  {setup:39}{name:11}" + "".join(f"{each:8.2f}" for each in figures)
-    ratio = medians[TUNED, POWER_CUT] / medians[DEFAULT, POWER_CUT]
-    yield f"after a power cut, the tuned job has {ratio:.0%} of the default gap"
+    if only is None:
+        ratio = medians[TUNED, POWER_CUT] / medians[DEFAULT, POWER_CUT]
+        yield f"after a power cut, the tuned job has {ratio:.0%} of the default gap"
 
 
 def _setups() -> Iterator[tuple[str, tuple[str, ...]]]:
@@ -77,6 +84,7 @@ def _setups() -> Iterator[tuple[str, tuple[str, ...]]]:
         start = ("--leader-script", str(write_script(place / "start", RECORD)))
         hooks = (*start, "--follower-script", str(write_script(place / "stop", "true")))
         yield DEFAULT, job
+        yield MANAGED, ("--managed", "supervisord:app")
         yield "hooks, defaults", hooks
         yield TUNED, ("--grace", "1", *job)
         yield "hooks, --follower-timeout 5 --grace 1", (*hooks, "--follower-timeout", "5", "--grace", "1")
@@ -110,8 +118,9 @@ def _frozen(host: Machine, pid: int) -> Iterator[None]:
 
 
 @contextmanager
-def _without_power(host: Machine, pid: int) -> Iterator[None]:
+def _without_power(boot: Callable[[Machine], None], host: Machine, pid: int) -> Iterator[None]:
     host.power_off()
     yield
     host.power_on()
+    boot(host)
     host.zraft("cluster", "up", "--detach")
