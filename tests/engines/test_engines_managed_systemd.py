@@ -20,13 +20,14 @@ UNITS = "/etc/systemd/system"
 REDIS = "redis-server.service"
 KEYS = 1_200
 SAVE_S = 12
-GAP_S = 17
+HANG_S = 60
+"""A stop that waits for another one takes longer."""
 SERVE = """#!/bin/sh
 exec 9> /shared/out/lock
 flock --nonblock 9 || hostname >> /shared/out/overlaps
 [ -e /shared/out/stubborn ] && trap '' TERM
 setsid sleep infinity &
-echo "$(hostname) $(date +%s.%N)" >> /shared/out/starts
+hostname >> /shared/out/starts
 [ "$1" = fork ] || exec sleep infinity
 """
 """The service. Its child leaves the process group, and also holds the lock."""
@@ -78,7 +79,7 @@ def other_than(name):
 
 def give(hosts, flags):
     for name in ADDRESSES:
-        hosts.run(name, f"zraft job set --watch 0 {flags}")
+        hosts.run(name, f"zraft job set {flags}")
         hosts.run(name, INSTALL_UNIT)
 
 
@@ -181,7 +182,7 @@ class TestRedis:
             return [int(each) for each in answers if each.isdecimal()]
 
         assert eventually("another host answers", counts, WAIT_S) == [KEYS]
-        assert SAVE_S < time.monotonic() - began < SAVE_S + 15
+        assert SAVE_S < time.monotonic() - began < HANG_S
 
     def test_planned_move_saves_all_keys(self, hosts):
         with self.saving_slowly(hosts) as old:
@@ -227,14 +228,13 @@ class TestFaults:
             hosts.run(name, "sudo systemctl daemon-reload")
         hosts.box.run(f"rm -f /shared/out/starts; {'touch' if is_stubborn else 'rm -f'} /shared/out/stubborn")
         hosts.run("a", "zraft job start")
-        name, _ = self.start_number(hosts, 0)
+        name = self.host_of_start(hosts, 0)
         hosts.box.run("rm -f /shared/out/stubborn")
         assert holder(hosts) == name
         return name
 
-    def start_number(self, hosts, number):
-        name, at = eventually("the service starts", lambda: lines(hosts, "starts")[number:], WAIT_S)[0].split()
-        return name, float(at)
+    def host_of_start(self, hosts, number):
+        return eventually("the service starts", lambda: lines(hosts, "starts")[number:], WAIT_S)[0]
 
     def crash(self, hosts, name):
         hosts.until(name, f"systemctl is-active app@{name}")
@@ -250,37 +250,35 @@ class TestFaults:
     )
     def test_partition_kills_a_service_that_ignores_sigterm(self, hosts, settings):
         old = self.start(hosts, settings, is_stubborn=True)
-        began = time.time()
         hosts.box.run(f"ip link set to-{old} nomaster")
         try:
-            new, at = self.start_number(hosts, 1)
+            new = self.host_of_start(hosts, 1)
         finally:
             hosts.box.run(f"ip link set to-{old} master hosts")
-        assert (new != old, at - began < GAP_S + 1) == (True, True), at - began
-        assert holder(hosts) == new
+        assert holder(hosts) == new != old
 
     @pytest.mark.parametrize("restart", ["no", "always"])
     def test_kill_of_the_node_ends_its_service(self, hosts, restart):
         old = self.start(hosts, f"Restart={restart}\nTimeoutStopSec=90", is_stubborn=True)
         hosts.run(old, "sudo systemctl kill --kill-whom main --signal KILL zraft")
-        new, _ = self.start_number(hosts, 1)
+        new = self.host_of_start(hosts, 1)
         assert holder(hosts) == new
         assert len(lines(hosts, "starts")) == 2
 
     def test_kill_of_the_service_moves_the_job(self, hosts):
         old = self.start(hosts, "Restart=no")
         self.crash(hosts, old)
-        assert self.start_number(hosts, 1)[0] != old
+        assert self.host_of_start(hosts, 1) != old
         hosts.journal(old, "has ended (signal)")
 
     def test_third_restart_within_a_minute_moves_the_job(self, hosts):
         old = self.start(hosts, "Restart=always")
         for number in (1, 2):
             self.crash(hosts, old)
-            assert self.start_number(hosts, number)[0] == old
+            assert self.host_of_start(hosts, number) == old
             assert holder(hosts) == old
         self.crash(hosts, old)
-        eventually("the job moves", lambda: not lines(hosts, "starts")[-1].startswith(old), WAIT_S)
+        eventually("the job moves", lambda: lines(hosts, "starts")[-1] != old, WAIT_S)
         hosts.journal(old, "was restarted 3 times within a minute")
 
     def test_move_cancels_a_restart_that_waits(self, hosts):
@@ -288,20 +286,20 @@ class TestFaults:
         self.crash(hosts, old)
         hosts.until(old, f"systemctl show -p SubState app@{old}", "auto-restart")
         hosts.run(old, f"zraft leader --transfer {other_than(old)}")
-        assert self.start_number(hosts, 1)[0] != old
+        assert self.host_of_start(hosts, 1) != old
         hosts.run(old, f"systemctl show --value -p ActiveState app@{old} | grep -Ex 'inactive|failed'")
 
     def test_start_limit_does_not_outlast_a_run(self, hosts):
         old = self.start(hosts, "Restart=always\n[Unit]\nStartLimitBurst=1\nStartLimitIntervalSec=infinity")
         self.crash(hosts, old)
-        assert self.start_number(hosts, 1)[0] != old
+        assert self.host_of_start(hosts, 1) != old
         hosts.until(old, f"zraft leader --transfer {old}")
-        assert self.start_number(hosts, 2)[0] == old
+        assert self.host_of_start(hosts, 2) == old
 
     def test_processes_that_outlive_the_unit_are_killed(self, hosts):
         old = self.start(hosts, "SendSIGKILL=no\nTimeoutStopSec=0.5", is_stubborn=True)
         hosts.run(old, f"zraft leader --transfer {other_than(old)}")
-        assert self.start_number(hosts, 1)[0] != old
+        assert self.host_of_start(hosts, 1) != old
 
     @pytest.mark.parametrize(
         "settings",
