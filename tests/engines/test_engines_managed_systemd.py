@@ -244,7 +244,7 @@ class TestFaults:
         "settings",
         [
             "TimeoutStopSec=infinity\nRestart=always\nRestartSec=0",
-            "TimeoutStopSec=90\nRestart=no\nExecStop=sleep 90\nExecStopPost=sleep 2",
+            "TimeoutStopSec=90\nRestart=no\nExecStop=sleep 30\nExecStopPost=sleep 2",
         ],
         ids=["restarts", "slow stop commands"],
     )
