@@ -39,9 +39,8 @@ class Clients:
 
 
 @pytest.fixture
-def clients(monkeypatch, tmp_path):
-    (groups := tmp_path / "cgroup").write_text("0::/system.slice/zraft.service\n")
-    monkeypatch.setattr(systemd, "_CONTROL_GROUPS", groups)
+def clients(monkeypatch):
+    monkeypatch.setattr(systemd, "control_groups", lambda _: "0::/system.slice/zraft.service\n")
     monkeypatch.setattr(systemd.os, "geteuid", lambda: 1000)
     monkeypatch.setattr(systemd.subprocess, "run", (made := Clients()).run)
     return made

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from zraft.managed.service import ManagerError, Phase, State
+lazy from zraft.system.procfs import control_groups
 
 type Properties = dict[str, str]
 
@@ -25,7 +26,6 @@ _SETTINGS = ("LoadState", "UnitFileState", "Type", "RemainAfterExit", "KillMode"
 _BOOT_TARGETS = {"default.target", "multi-user.target"}
 _DENIED = ("Access denied", "Permission denied", "authentication required")
 _BUS_NAME = "org.freedesktop.systemd1"
-_CONTROL_GROUPS = "/proc/self/cgroup"
 
 
 class Unit:
@@ -98,11 +98,11 @@ def _cannot_be_killed(unit: Properties) -> str:
 
 def _waits_for_node(unit: Properties) -> str:
     """Return a fault if the node's unit is ordered after this one, also through other units that a reboot stops."""
-    with open(_CONTROL_GROUPS, encoding="utf-8", errors="replace") as groups:
-        found = re.search(r"/(zraft[^/\n]*\.service)$", groups.read(), re.MULTILINE)
+    found = re.search(r"/(zraft[^/\n]*\.service)$", control_groups(os.getpid()), re.MULTILINE)
     if found is None:
         return ""
-    name, node = unit["Id"], found[1]
+    name = unit["Id"]
+    node = found[1]
     if name == node:
         return f"{name} is the node itself; name the service that it is to run"
 
