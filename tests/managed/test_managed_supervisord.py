@@ -1,6 +1,5 @@
 """The module for supervisord, against a mock of that program. No test sends a real signal."""
 
-import io
 import os
 import signal
 from base64 import b64encode
@@ -31,7 +30,7 @@ class Server:
         self.faults = {}
         self.forced = None
         self.orders = []
-        self.command_line = b"python3\0/usr/bin/supervisord"
+        self.command_line = ["python3", "/usr/bin/supervisord"]
         self.kill_error = None
         self.killed_groups = []
 
@@ -53,13 +52,6 @@ class Server:
             self.orders.append((method, *arguments))
         return ({"getPID": OWN_PID, "getAllConfigInfo": [self.settings]}.get(method, True),)
 
-    def open(self, path, *arguments, **options):
-        if path != f"/proc/{OWN_PID}/cmdline":
-            return open(path, *arguments, **options)
-        if self.command_line is None:
-            raise FileNotFoundError
-        return io.BytesIO(self.command_line)
-
     def kill(self, *_):
         if self.kill_error:
             raise self.kill_error
@@ -72,7 +64,7 @@ def server(monkeypatch):
         made.file = path.with_name("supervisord.conf")
         made.file.write_text(FILE)
         patch.setattr(supervisord, "FILES", (str(made.file),))
-        patch.setattr(supervisord, "open", made.open, raising=False)
+        patch.setattr(supervisord.procfs, "arguments", lambda pid: made.command_line if pid == OWN_PID else [])
         patch.setattr(os, "kill", made.kill)
         patch.setattr(os, "killpg", lambda *arguments: made.killed_groups.append(arguments))
         patch.setattr(os, "geteuid", lambda: USER)
@@ -165,7 +157,7 @@ def test_unknown_program_is_refused(server, change):
         Program("db").fault()
 
 
-@pytest.mark.parametrize(("command_line", "error"), [(b"/sbin/init", None), (None, ProcessLookupError)])
+@pytest.mark.parametrize(("command_line", "error"), [(["/sbin/init"], None), ([], ProcessLookupError)])
 def test_pids_of_another_host_are_never_killed(server, command_line, error):
     server.command_line, server.kill_error = command_line, error
     with pytest.raises(ManagerError, match="another host"):
@@ -176,7 +168,7 @@ def test_pids_of_another_host_are_never_killed(server, command_line, error):
 
 
 def test_system_without_proc_is_usable(server):
-    server.command_line = None
+    server.command_line = []
     assert Program("db").fault() == ""
 
 

@@ -8,5 +8,5 @@ follower hook that blocks. That hook only kills, so its timeout is short, and so
 * `service` is the interface to a manager. `systemd`, `docker` and `supervisord` implement it.
 * `unix_http` reaches the sockets of the last two.
 
-The program runs without site-packages, so this package uses only the standard library.
+The program runs without site-packages, so this package uses only the standard library and `zraft.system.procfs`.
 """

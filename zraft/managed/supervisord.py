@@ -18,6 +18,7 @@ from xmlrpc import client as xmlrpc
 
 from zraft.managed.service import ManagerError, Phase, State
 from zraft.managed.unix_http import UnixConnection
+from zraft.system import procfs
 
 FILES = ("supervisord.conf", "etc/supervisord.conf", "/etc/supervisord.conf", "/etc/supervisor/supervisord.conf")
 """Where ``supervisorctl`` looks for its configuration."""
@@ -139,16 +140,14 @@ class Program:
 
 def _is_supervisord(pid: int) -> bool:
     """Return whether supervisord's own pid names it on this host. If not, its other pids must not be killed here."""
-    try:
-        with open(f"/proc/{pid}/cmdline", "rb") as words:
-            return b"supervisor" in words.read()
-    except OSError:  # There may be no /proc, or one that hides other users' processes.
-        try:
-            with suppress(PermissionError):
-                os.kill(pid, 0)
-        except ProcessLookupError:
-            return False
-        return True
+    if words := procfs.arguments(pid):
+        return "supervisor" in " ".join(words)
+    try:  # There may be no /proc, or one that hides other users' processes.
+        with suppress(PermissionError):
+            os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    return True
 
 
 def _connection_to(url: str) -> HTTPConnection:
