@@ -17,5 +17,5 @@ def test_displays_show_a_planted_difference_and_no_other(tmp_path: Path, capsys:
     assert display_comparison.main(["--against", str(ROOT), "--at", str(tmp_path), "--streams", "service/1"]) == 1
     lines = capsys.readouterr().out.splitlines()
     differing = [line.split(": ")[1] for line in lines if line.startswith("service/1: ")]
-    assert differing == ["job history", "job history --json"]
+    assert differing == ["events", "job history", "job history --json", "monitor --plain"]
     assert any(line.startswith("  +") and "planted" in line for line in lines)

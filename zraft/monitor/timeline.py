@@ -189,7 +189,8 @@ def _of_runs(events: Sequence[Decoded]) -> Iterator[Happening]:
     for at, run in enumerate(runs):
         program, exited_ms = exits.get(run.key[:2], ("", run.until_ms if run.is_over else inf))
         outage = runs[served:at] if run.ready_ms is not None else []
-        if sum(each.down_ms or 0 for each in outage) >= QUICK_MS:
+        # Without a cause, the end of a run is in the events of an older release, and may be known only roughly.
+        if sum(each.down_ms or 0 for each in outage) >= QUICK_MS and outage[0].ending != Ending.UNKNOWN:
             yield Happening(run.started_ms, run.node, f"job started; {down_for(outage)} ({cause(outage[0])})", "runs")
         elif exited_ms - run.started_ms >= QUICK_MS:
             yield Happening(run.started_ms, run.node, "job started", "runs")
