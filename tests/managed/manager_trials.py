@@ -23,6 +23,7 @@ case $kind in
   *) trap exit TERM ;;
 esac
 [ "$kind" = master ] && sleep 600 &
+[ "$kind" = wrapper ] && (trap 'sleep 1; touch saved; exit' TERM; while :; do sleep 0.1; done) &
 echo "$1" >> starts
 [ "$kind" = redis ] && exec redis-server --port 0 --unixsocket "$1.sock" --save "3600 1"
 [ "$kind" = broken-$1 ] && exit 1

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.job.real_services import shell
-from tests.managed.manager_trials import Site, Trials
+from tests.managed.manager_trials import Site, Trials, standby_of
 from tests.support.awaiting import alive, eventually
 from tests.support.cluster_rig import temporary_cluster
 from tests.support.ports import free_port
@@ -91,7 +91,8 @@ class SupervisordSite(Site):
     def stand_in(self, words, directory="."):
         """Run ``zraft-managed`` without a cluster; return what it prints, and then its exit code."""
         return self.run(
-            f"cd {directory}; _ZRAFT_PYTHON={sys.executable} ZRAFT_NODE=n1 ZRAFT_PREV_ROLE=leader sh {SHIM} {words} 2>&1 && echo 0 || echo $?"
+            f"cd {directory}; _ZRAFT_PYTHON={sys.executable} ZRAFT_NODE=n1 ZRAFT_PREV_ROLE=leader ZRAFT_GRACE_MS=5000"
+            f" sh {SHIM} {words} 2>&1 && echo 0 || echo $?"
         )
 
 
@@ -141,3 +142,15 @@ class TestSupervisord(Trials):
         site.run(f"kill -{signal} {pid}")
         eventually("supervisord has exited", lambda: not alive(pid))
         site.after("supervisord -c supervisord.conf")
+
+    def test_copy_of_a_killed_supervisord_is_gone_after_a_crash_of_its_node(self, site):
+        old = site.begin("stubborn")
+        copy = site.pid(old)
+        site.run(f"echo plain > kind; kill -9 $(cat supervisord.pid); zraft cluster kill {old}")
+        eventually("the copy is gone", lambda: not alive(copy))
+        site.after("supervisord -c supervisord.conf")
+
+    def test_worker_may_save_after_its_wrapper_has_exited(self, site):
+        old = site.begin("wrapper")
+        site.after(f"echo plain > kind; zraft leader --transfer {standby_of(old)}")
+        assert (site.place / "saved").exists()

@@ -61,9 +61,8 @@ class Manager:
     def kill(self, state):
         self._order("kill")
 
-    def sweep(self, pid):
-        if pid:
-            self._order(f"sweep {pid}")
+    def sweep(self):
+        self._order("sweep")
 
     def watch(self, until_s):
         return script.Run(self, lambda: self.now >= until_s).watch()
@@ -81,11 +80,10 @@ def test_job_lasts_as_long_as_its_service_and_asks_rarely(manager):
     assert 40 <= manager.asked <= 51
 
 
-def test_end_of_the_service_is_noticed_at_once_and_its_workers_are_swept(manager):
+def test_end_of_the_service_is_noticed_at_once(manager):
     manager.timeline = {0: CHANGING, 30: up(7), 40.5: DOWN}
     assert manager.watch(until_s=100) == "has ended (exit code 3)"
     assert manager.now < 40.7
-    assert manager.orders == ["start", "sweep 7"]
 
 
 @pytest.mark.parametrize(
@@ -111,11 +109,29 @@ def test_manager_that_is_gone_with_its_service_is_a_failure(manager):
         manager.watch(until_s=30)
 
 
-def test_workers_are_swept_although_the_manager_is_gone(manager):
-    manager.timeline = {0: up(7), 5: ManagerError("no answer")}
+@pytest.mark.parametrize(("is_ours", "orders"), [(True, ["sweep"]), (False, [])])
+def test_known_processes_are_killed_although_the_manager_is_gone(manager, is_ours, orders):
+    manager.timeline = {0: ManagerError("no answer")}
     with pytest.raises(ManagerError):
-        manager.watch(until_s=100)
-    assert manager.orders == ["start", "sweep 7"]
+        script.kill(manager, is_ours=is_ours)
+    assert manager.orders == orders
+
+
+def test_planned_stop_waits_for_what_the_main_process_has_left(manager):
+    manager.timeline = {0: up(7), 0.5: DOWN._replace(has_leftovers=True), 1.5: DOWN}
+    script.Run(manager, lambda: True).stop()
+    assert manager.orders == ["stop", "stop"]
+    assert manager.now >= 1.5
+
+
+def test_what_an_ended_service_has_left_gets_the_grace_period(manager, monkeypatch):
+    monkeypatch.setenv("ZRAFT_NODE", "n1")
+    monkeypatch.setenv("ZRAFT_GRACE_MS", "7000")
+    monkeypatch.setattr(script.signal, "signal", lambda *_: None)
+    manager.timeline = {0: up(7), 3: DOWN._replace(has_leftovers=True)}
+    assert script.main(["run", "docker:web"]) == 1
+    assert manager.now == pytest.approx(10, abs=0.3)
+    assert set(manager.orders) == {"start", "stop"}
 
 
 def test_planned_stop_outlasts_a_manager_that_is_away(manager):
@@ -130,7 +146,7 @@ def test_planned_stop_waits_for_the_manager_and_never_kills(manager):
     manager.timeline = {0: up(7), 1: State(Phase.CHANGING, 7), 90: DOWN}
     script.Run(manager, lambda: True).stop()
     assert 90 <= manager.now < 90.1
-    assert set(manager.orders) == {"stop", "sweep 7"}
+    assert set(manager.orders) == {"stop"}
 
 
 def test_restart_is_cancelled_before_each_kill(manager):

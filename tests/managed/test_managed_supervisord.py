@@ -3,12 +3,15 @@
 import os
 import signal
 from base64 import b64encode
+from types import SimpleNamespace
 from xmlrpc import client as xmlrpc
 
 import pytest
 
 from tests.managed.mock_socket import serving
 from zraft.managed import supervisord
+from zraft.managed.command_line import GROUP_FILE
+from zraft.managed.process_group import Group
 from zraft.managed.service import ManagerError, Phase, State
 from zraft.managed.supervisord import Program
 
@@ -27,12 +30,14 @@ class Server:
     def __init__(self):
         self.infos = [info("RUNNING", 7)]
         self.settings = {"group": "db", "name": "db", "inuse": True, "autostart": False, "uid": "none"}
+        self.settings["stopwaitsecs"] = 10
         self.faults = {}
         self.forced = None
         self.orders = []
         self.command_line = ["python3", "/usr/bin/supervisord"]
         self.kill_error = None
         self.killed_groups = []
+        self.living_groups = set()
 
     def answer(self, request, body):
         if request.headers["Authorization"] != f"Basic {b64encode(b'me:secret%').decode()}":
@@ -66,7 +71,11 @@ def server(monkeypatch):
         patch.setattr(supervisord, "FILES", (str(made.file),))
         patch.setattr(supervisord.procfs, "arguments", lambda pid: made.command_line if pid == OWN_PID else [])
         patch.setattr(os, "kill", made.kill)
-        patch.setattr(os, "killpg", lambda *arguments: made.killed_groups.append(arguments))
+        patch.setattr(Group, "led_by", lambda pid: Group(pid, 1, 1, "boot"))
+        patch.setattr(Group, "is_alive", lambda group: group.leader in made.living_groups)
+        patch.setattr(Group, "send", lambda group, number: made.killed_groups.append((group.leader, number)))
+        patch.setattr(supervisord.procfs, "boot_id", lambda: "boot")
+        patch.setenv(GROUP_FILE, str(path.with_name("hooks.group")))
         patch.setattr(os, "geteuid", lambda: USER)
         patch.setenv("WORD", "secret")
         yield made
@@ -115,13 +124,58 @@ def test_removed_program_is_down(server):
 
 def test_orders_do_not_wait_and_a_kill_hits_the_group(server):
     server.settings["group"] = "team"
+    server.living_groups = {7}
     program = Program("team:db")
     program.start()
     program.begin_stop()
     program.kill(program.state())
-    program.sweep(0)
     assert server.orders == [("startProcess", "team:db", False), ("stopProcess", "team:db", False)]
     assert server.killed_groups == [(7, signal.SIGKILL)]
+
+
+@pytest.fixture
+def program(server):
+    """Return a program that was seen running, and whose group lives on."""
+    server.living_groups = {7}
+    made = Program("db")
+    made.state()
+    return made
+
+
+def test_rest_of_a_group_gets_one_sigterm_and_the_stopwaitsecs(server, program, monkeypatch):
+    now = 0
+    monkeypatch.setattr(supervisord, "time", SimpleNamespace(monotonic=lambda: now))
+    program.begin_stop()
+    assert server.killed_groups == []
+    server.infos = [info("STOPPED")]
+    assert program.state().has_leftovers
+    for now in (1, 9):  # noqa: B007 - the clock reads it
+        program.begin_stop()
+    assert server.killed_groups == [(7, signal.SIGTERM)]
+    now = 10
+    program.begin_stop()
+    assert server.killed_groups[1:] == [(7, signal.SIGKILL)]
+
+
+def test_restart_kills_the_workers_of_the_last_start(server, program):
+    server.infos = [info("STARTING", 8)]
+    program.state()
+    assert server.killed_groups == [(7, signal.SIGKILL)]
+
+
+def test_follower_hook_finds_the_copy_that_a_new_supervisord_does_not_know(server, program):
+    server.infos = [info("STOPPED", start=0)]
+    hook = Program("db")
+    assert hook.state().has_leftovers
+    hook.kill(hook.state())
+    assert server.killed_groups == [(7, signal.SIGKILL)]
+
+
+def test_program_is_told_to_stop_although_supervisord_is_gone(server, program):
+    server.forced = (500, b"")
+    with pytest.raises(ManagerError):
+        program.begin_stop()
+    assert server.killed_groups == [(7, signal.SIGTERM)]
 
 
 def test_order_that_is_fulfilled_already_is_no_error(server):

@@ -29,6 +29,7 @@ from zraft.hooks.restart_policy import OnFailure, RestartPolicy
 from zraft.hooks.running.address_order import for_addresses
 from zraft.job import bundled
 from zraft.job.script_env import ScriptEnvironment, cleanup_directories, inherited, with_all_variables
+from zraft.managed.command_line import GROUP_FILE
 from zraft.raft.types import NodeId, Term
 from zraft.system.links import cleanup_variables
 from zraft.system.process_tree import SignalTo
@@ -307,7 +308,9 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
     """
     hooks = config.hooks
     scripts = Job.of(hooks).scripts
-    programs = {event: _program(config, event, each) for event, each in scripts.items() if isinstance(each, Hook)}
+    programs = {
+        event: _program(config, node_id, event, each) for event, each in scripts.items() if isinstance(each, Hook)
+    }
     return HookSettings(
         node=node_id,
         cluster=config.cluster.name,
@@ -328,7 +331,7 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
     )
 
 
-def _program(config: Config, event: str, found: Hook) -> Program:
+def _program(config: Config, node_id: NodeId, event: str, found: Hook) -> Program:
     """Return a hook with what it gets on this host."""
     try:
         script_env = ScriptEnvironment.of(found, config)
@@ -336,6 +339,7 @@ def _program(config: Config, event: str, found: Hook) -> Program:
         option = f"hooks.{event}"
         raise ConfigError(f"{config.origins.get(option, option)}: {error} (in {config.path})") from error
     mode = bundled.job_mode(Job.of(config.hooks)) if event == "leader" else None
+    group_file = {GROUP_FILE: str(config.data_directory(node_id) / "hooks.group")} if found.managed else {}
     program = Program(
         argv=found.argv,
         timeout_ms=config.hooks.timeout_of(event),
@@ -344,7 +348,7 @@ def _program(config: Config, event: str, found: Hook) -> Program:
         user=script_env.user,
         cwd=script_env.cwd,
         env=script_env.env,
-        path_env=script_env.path_env,
+        path_env={**script_env.path_env, **group_file},
         is_bundled=bundled.is_default(found),
         is_mode_given=mode is not None,
         # None without floating IPs; otherwise their call, with the user's command behind it.

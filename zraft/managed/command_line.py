@@ -6,6 +6,8 @@ from collections.abc import Sequence
 PROGRAM = "zraft-managed"
 ON_PATH = ("/usr/bin/env", PROGRAM)
 """How a hook names the program."""
+GROUP_FILE = "_ZRAFT_GROUP_FILE"
+"""The variable that names the node's file for `zraft.managed.process_group`."""
 NODE = re.compile(r"\$ZRAFT_NODE(?![A-Za-z0-9_])|\$\{ZRAFT_NODE\}")
 """The only variable in a name."""
 _NAMES = {

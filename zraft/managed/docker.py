@@ -69,7 +69,7 @@ class Container:
         """Stop the container without any time. Unlike the earlier stop, this one is sure to have reached the engine."""
         self._request("POST", "stop?t=0")
 
-    def sweep(self, pid: int) -> None:
+    def sweep(self) -> None:
         """Do nothing, since a container ends with its main process."""
 
     def fault(self) -> str:

@@ -50,6 +50,7 @@ class Run:
         self._pid = 0
         """The main process that was last seen."""
         self._start = ""
+        self._complaint = ""
         self._restarted_at: deque[float] = deque(maxlen=RESTARTS_MAX)
 
     def watch(self) -> str:
@@ -69,35 +70,41 @@ class Run:
             time.sleep(LOOK_S)
         return ""
 
-    def stop(self) -> None:
-        """Let the manager stop the service, for as long as the guard allows."""
+    def stop(self, within_s: float = inf) -> None:
+        """Let the manager stop the service, for that time, or for as long as the guard allows."""
+        until = time.monotonic() + within_s
         asked_at = -inf
-        # The request is repeated, since it misses a service that the manager is just about to restart.
-        while self._ask().phase is not Phase.DOWN:
-            if time.monotonic() >= asked_at + ASK_S:
+        phase = None
+        while (state := self._ask()).is_present and time.monotonic() < until:
+            # The request is repeated, since it misses a service that the manager is just about to restart.
+            if time.monotonic() >= asked_at + ASK_S or (state.has_leftovers and phase is not Phase.DOWN):
                 asked_at = time.monotonic()
                 try:
                     self._service.begin_stop()
                 except ManagerError as error:  # An exit would get the service killed, and the manager may return.
-                    _say(str(error))
+                    self._complain(error)
             else:
                 time.sleep(LOOK_S / 2)
+            phase = state.phase
 
     def _ask(self) -> State:
-        """Return the state, and end what an earlier main process has left. A manager may restart beside the service."""
+        """Return the state. While the manager does not answer, the service is up if its main process is."""
         try:
             state = self._service.state()
         except ManagerError as error:
             if not _is_alive(self._pid):
-                self._service.sweep(self._pid)
                 raise
-            _say(f"{error}; its service still runs")
+            self._complain(error)
             time.sleep(ASK_S / 2)
             return State(Phase.UP, self._pid)
-        if state.pid != self._pid:
-            self._service.sweep(self._pid)
-            self._pid = state.pid
+        self._pid = state.pid
+        self._complaint = ""
         return state
+
+    def _complain(self, error: ManagerError) -> None:
+        if str(error) != self._complaint:
+            self._complaint = str(error)
+            _say(f"{error}; its service still runs")
 
     def _has_restarted_too_often(self, state: State) -> bool:
         if state.start and self._start and state.start != self._start:
@@ -119,9 +126,18 @@ def _is_alive(pid: int) -> bool:
 
 def kill(service: Service, *, is_ours: bool) -> None:
     """Wait until the manager says that the service is down. A copy that zraft has not started is only asked to stop."""
+    try:
+        _kill_until_down(service, is_ours=is_ours)
+    except ManagerError:
+        if is_ours:
+            service.sweep()
+        raise
+
+
+def _kill_until_down(service: Service, *, is_ours: bool) -> None:
     killed_at = -inf
     failure: ManagerError | None = None
-    while (state := service.state()).phase is not Phase.DOWN or state.has_leftovers:
+    while (state := service.state()).is_present:
         if time.monotonic() < killed_at + KILL_AGAIN_S:
             time.sleep(KILL_LOOK_S)
             continue
@@ -147,6 +163,7 @@ def _run(service: Service, text: str) -> int:
     run = Run(service, lambda: bool(signals))
     if failure := run.watch():
         _say(f"{text} {failure}")
+        run.stop(within_s=int(os.environ["ZRAFT_GRACE_MS"]) / 1_000)  # What is left gets the grace period.
         return 1
     run.stop()
     return 0

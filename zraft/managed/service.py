@@ -29,7 +29,12 @@ class State(NamedTuple):
     result: str = ""
     """How the service has ended, in the manager's words."""
     has_leftovers: bool = False
-    """Whether the manager still counts processes, although the service is down."""
+    """Whether processes of the service still run, although it is down."""
+
+    @property
+    def is_present(self) -> bool:
+        """Whether a process of the service runs, or may start."""
+        return self.phase is not Phase.DOWN or self.has_leftovers
 
 
 class Service(Protocol):
@@ -47,8 +52,8 @@ class Service(Protocol):
     def kill(self, state: State) -> None:
         """Send SIGKILL to all processes of the service, after `begin_stop`."""
 
-    def sweep(self, pid: int) -> None:
-        """Kill what the main process `pid` has left at its exit, if the manager does not."""
+    def sweep(self) -> None:
+        """Kill the processes that are known without the manager, which does not answer."""
 
     def fault(self) -> str:
         """Return why zraft must not run this service, with the fix; empty if it may. This changes nothing."""

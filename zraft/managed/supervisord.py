@@ -1,21 +1,28 @@
 """A program of supervisord, through its XML-RPC interface. ``supervisorctl`` starts too slowly on a busy host.
 
-supervisord signals only a program's main process. That leads a process group, which this module kills itself.
+supervisord signals only a program's main process. This module ends the rest of its process group, and also a main
+process that has outlived its supervisord.
 """
 
 import os
 import signal
+import sys
+import time
 from base64 import b64encode
 from configparser import Error as ParserError
 from configparser import RawConfigParser
 from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
+from math import inf
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 from xml.parsers.expat import ExpatError
 from xmlrpc import client as xmlrpc
 
+from zraft.managed.command_line import GROUP_FILE
+from zraft.managed.process_group import Group
 from zraft.managed.service import ManagerError, Phase, State
 from zraft.managed.unix_http import UnixConnection
 from zraft.system import procfs
@@ -37,6 +44,12 @@ class Program:
         self._name = name
         self._file, self._client = _client_settings()
         self._last_pid = 0
+        self._group_file = Path(os.environ[GROUP_FILE]) if GROUP_FILE in os.environ else None
+        self._group = None if self._group_file is None else Group.noted_in(self._group_file)
+        """The processes of the last start that was seen."""
+        self._kill_at = inf
+        """When the program's `stopwaitsecs` are over, once a stop has begun."""
+        self._has_signalled = False
 
     def state(self) -> State:
         """Ask the manager."""
@@ -45,14 +58,19 @@ class Program:
             # A stop cannot cancel the restart of such a program. supervisord decides on that after each request.
             info = self._info()
         if info is None:
-            return State(Phase.DOWN, result="removed")
+            return State(Phase.DOWN, result="removed", has_leftovers=self._has_processes())
+        if info["pid"] not in (0, self._group and self._group.leader):
+            self._follow(info["pid"])
         phase = _PHASES.get(info["statename"], Phase.CHANGING)
         if info["statename"] == "EXITED" and (info["start"] != first["start"] or info["start"] == first["now"]):
             phase = Phase.CHANGING  # It may have run again between the two answers, whose times are whole seconds.
         # The time shows a run that was too short to be seen, and the pid shows a second run within one second.
         self._last_pid = info["pid"] or self._last_pid
         result = info["spawnerr"] or f"{info['statename']}, exit status {info['exitstatus']}"
-        return State(phase, info["pid"], f"{info['start']} {self._last_pid}", result)
+        has_leftovers = phase is Phase.DOWN and self._has_processes()
+        if has_leftovers and not info["start"]:
+            result = "supervisord was restarted, and has lost it"
+        return State(phase, info["pid"], f"{info['start']} {self._last_pid}", result, has_leftovers)
 
     def start(self) -> None:
         """Have the manager start the program, if this user could kill it."""
@@ -61,23 +79,29 @@ class Program:
         self._call("startProcess", self._name, False, harmless=(_ALREADY_STARTED,))
 
     def begin_stop(self) -> None:
-        """Have the manager stop the program, with its `stopsignal` and `stopwaitsecs`."""
-        self._call("stopProcess", self._name, False, harmless=(_NOT_RUNNING, _BAD_NAME))
+        """Have the manager stop the program, with its `stopsignal` and `stopwaitsecs`. End what it has lost."""
+        try:
+            self._call("stopProcess", self._name, False, harmless=(_NOT_RUNNING, _BAD_NAME))
+            info = self._info()
+        except ManagerError:
+            self._signal_once()
+            raise
+        if info is not None and self._kill_at == inf:
+            self._kill_at = time.monotonic() + self._settings()["stopwaitsecs"]
+        if info is None or not info["pid"]:
+            self._signal_once()
+            if time.monotonic() >= self._kill_at:
+                self.sweep()
 
     def kill(self, state: State) -> None:
         """Kill the program's process group."""
         if not _is_supervisord(self._call("getPID")):
             raise ManagerError(_ELSEWHERE)
-        self.sweep(state.pid)
+        self.sweep()
 
-    def sweep(self, pid: int) -> None:
-        """Kill the process group that `pid` has led."""
-        try:
-            with suppress(ProcessLookupError):
-                if pid:
-                    os.killpg(pid, signal.SIGKILL)
-        except PermissionError as error:
-            raise ManagerError(f"this user may not kill the processes of {self._name}") from error
+    def sweep(self) -> None:
+        """Kill the processes of the last start."""
+        self._send(signal.SIGKILL)
 
     def fault(self) -> str:
         """Return why zraft must not run this program; empty if it may."""
@@ -85,6 +109,31 @@ class Program:
         if settings["autostart"]:
             return f"{self._name} starts by itself at a boot; set autostart=false for it, and run: supervisorctl update"
         return self._cannot_kill(settings)
+
+    def _follow(self, pid: int) -> None:
+        """Note a new main process, and kill what the last one has left beside it."""
+        self.sweep()
+        self._has_signalled = False
+        self._group = Group.led_by(pid) if _is_supervisord(self._call("getPID")) else None
+        if self._group is not None and self._group_file is not None:
+            try:
+                self._group.note_in(self._group_file)
+            except OSError as error:  # A full disk must not keep the service down.
+                print(f"cannot note the service's processes: {error}", file=sys.stderr)
+
+    def _has_processes(self) -> bool:
+        if self._group is not None and not self._group.is_alive():
+            self._group = None
+        return self._group is not None
+
+    def _signal_once(self) -> None:
+        if not self._has_signalled:
+            self._has_signalled = True
+            self._send(signal.SIGTERM)
+
+    def _send(self, number: int) -> None:
+        if self._has_processes() and self._group is not None:
+            self._group.send(number)
 
     def _info(self) -> Any:
         return self._call("getProcessInfo", self._name, harmless=(_BAD_NAME,))

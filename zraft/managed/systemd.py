@@ -61,7 +61,7 @@ class Unit:
         """Kill all processes in the unit's control group."""
         _systemctl("kill", "--signal=KILL", "--", self._name)
 
-    def sweep(self, pid: int) -> None:
+    def sweep(self) -> None:
         """Do nothing, since systemd ends the other processes of the unit."""
 
     def fault(self) -> str:

@@ -11,7 +11,7 @@ from loguru import logger
 
 from zraft.files import replace_text
 from zraft.raft.types import Term
-from zraft.system.identity import boot_id
+from zraft.system.procfs import boot_id
 
 NAME = "hooks.boot"
 

@@ -13,7 +13,6 @@ from zraft.system import procfs
 _STATE = 0
 _THREADS = 17
 _STARTED = 19
-_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 class Identity(msgspec.Struct, frozen=True, array_like=True):
@@ -52,17 +51,9 @@ def own_identity() -> Identity | None:
     try:
         if f"\nNSpid:\t{os.getpid()}\n".encode() not in Path("/proc/self/status").read_bytes():
             return None
-        scope = [_BOOT_ID.read_text().strip(), os.readlink("/proc/self/ns/pid")]
+        scope = [Path(procfs.BOOT_ID).read_text().strip(), os.readlink("/proc/self/ns/pid")]
         with suppress(FileNotFoundError):  # This kernel has no time namespaces.
             scope.append(os.readlink("/proc/self/ns/time"))
         return Identity(" ".join(scope), os.getpid(), int(procfs.stat_fields(os.getpid())[_STARTED]))
     except OSError:
         return None
-
-
-def boot_id() -> str:
-    """Return the random id that the kernel has drawn at its boot; empty on a system without one."""
-    try:
-        return _BOOT_ID.read_text().strip()
-    except OSError:
-        return ""

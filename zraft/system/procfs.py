@@ -5,6 +5,7 @@ from collections import defaultdict
 from contextlib import suppress
 from typing import NamedTuple
 
+BOOT_ID = "/proc/sys/kernel/random/boot_id"
 _CHILD_OF_INIT = 1
 UNREADABLE = (FileNotFoundError, NotADirectoryError, ProcessLookupError, PermissionError)
 """The process has ended or is hidden, or there is no ``/proc``."""
@@ -25,6 +26,15 @@ def is_mounted() -> bool:
             return file.read().startswith(b"%d " % os.getpid())
     except OSError as error:
         return not isinstance(error, UNREADABLE)  # A shortage of files or memory passes.
+
+
+def boot_id() -> str:
+    """Return the random id that the kernel has drawn at its boot; empty on a system without one."""
+    try:
+        with open(BOOT_ID) as file:
+            return file.read().strip()
+    except OSError:
+        return ""
 
 
 def control_groups(pid: int) -> str:

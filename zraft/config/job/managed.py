@@ -13,7 +13,7 @@ from zraft.managed.command_line import words_for
 
 KILL_MS = 5_000
 """The timeout of the follower hook, which only kills."""
-_SURROUNDINGS = ("user", "cwd", "env", "env_file", "inherit_env")
+_SURROUNDINGS = ("cwd", "env", "env_file", "inherit_env")
 """The settings that both hooks may have. The follower hook takes those of the leader hook."""
 
 
@@ -54,12 +54,12 @@ def _written(hook: Hook, setting: str, supplied: object) -> Hook | None:
 
 
 def with_service(job: Job, service: str) -> Job:
-    """Return a job with this service in place of its two commands. Floating IPs, the user and variables stay."""
+    """Return a job with this service in place of its two commands. Floating IPs and variables stay."""
 
     def kept(hook: Hook | None, *names: str) -> Hook:
         return Hook(**{name: getattr(hook or Hook(), name) for name in ("floating_ips", *names)})
 
-    leader = kept(job.leader, "user", "env", "env_file")
+    leader = kept(job.leader, "env", "env_file")
     follower = kept(job.follower, "timeout_ms") if job.managed else kept(job.follower)
     return with_supplied(replace(job, managed=service, leader=leader, follower=follower))
 

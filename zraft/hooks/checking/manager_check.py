@@ -1,4 +1,4 @@
-"""Asks the manager of a managed service whether that can be the job, with the user and the variables of the job."""
+"""Asks the manager of a managed service whether that can be the job, with the variables of the job."""
 
 import os
 import subprocess
@@ -51,7 +51,6 @@ def service_fault(config: Config, node: NodeId | None = None) -> str:
 def _ask(config: Config, job: Job, nodes: Sequence[NodeId]) -> str:
     assert job.leader is not None and job.managed is not None, "the job is a managed service"
     found = ScriptEnvironment.of(job.leader, config)
-    account = found.account
     done = subprocess.run(  # noqa: S603 - the shell only runs a file of zraft
         [SHELL[0], os.path.join(SHIM_DIRECTORY, PROGRAM), "check", job.managed, *nodes],
         stdin=subprocess.DEVNULL,
@@ -60,9 +59,6 @@ def _ask(config: Config, job: Job, nodes: Sequence[NodeId]) -> str:
         errors="replace",
         cwd=found.cwd or os.path.dirname(config.path) or "/",
         env=base_environment(os.environ, inherits=job.leader.inherit_env) | found.env | found.path_env,
-        user=None if account is None else account.uid,
-        group=None if account is None else account.gid,
-        extra_groups=None if account is None else account.groups,
         timeout=ANSWER_S,
         check=False,
     )
