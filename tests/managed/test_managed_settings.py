@@ -82,6 +82,7 @@ def test_key_stands_for_a_job_with_a_follower_hook_of_the_user_that_blocks():
     assert job.follower.words[-2:] == ("kill", "docker:web")
     assert bundled.is_own(job.follower)
     assert settings.cleanup.blocks
+    assert settings.programs["leader"].group_file == settings.programs["follower"].group_file != ""
     assert settings.handover_ms == 1_000 + 5_000 + 500 + 5_000 + 500
     assert settings.stop_grace_ms == 120_000
 

@@ -67,6 +67,8 @@ def place_to_repair(settings: HookSettings, links: str) -> str:
     hook = settings.programs.get(settings.cleanup.hook)
     if hook is None:
         return ""
+    if hook.group_file:
+        return "the service's manager"
     cwd = hook.cwd or settings.cwd
     is_program = hook.own_command is not None and hook.file == hook.own_command.program
     # `as_it_stood` replaces each link in a path by its target in the snapshot.

@@ -100,6 +100,8 @@ class Program(msgspec.Struct, frozen=True):
     """Whether the hook is an unchanged default hook of zraft."""
     is_mode_given: bool = True
     """Whether the user has chosen `mode`. If not, it is ``any``, and an exit that looks unintended gets a warning."""
+    group_file: str = ""
+    """Only for a managed service: where its two hooks note its processes."""
     path_env: Mapping[str, str] = frozendict()
     """The environment variables that put ``zraft`` on the hook's PATH."""
     addresses: Call | None = None
@@ -339,7 +341,6 @@ def _program(config: Config, node_id: NodeId, event: str, found: Hook) -> Progra
         option = f"hooks.{event}"
         raise ConfigError(f"{config.origins.get(option, option)}: {error} (in {config.path})") from error
     mode = bundled.job_mode(Job.of(config.hooks)) if event == "leader" else None
-    group_file = {GROUP_FILE: str(config.data_directory(node_id) / "hooks.group")} if found.managed else {}
     program = Program(
         argv=found.argv,
         timeout_ms=config.hooks.timeout_of(event),
@@ -348,7 +349,8 @@ def _program(config: Config, node_id: NodeId, event: str, found: Hook) -> Progra
         user=script_env.user,
         cwd=script_env.cwd,
         env=script_env.env,
-        path_env={**script_env.path_env, **group_file},
+        path_env=script_env.path_env,
+        group_file=str(config.data_directory(node_id) / "hooks.group") if found.managed else "",
         is_bundled=bundled.is_default(found),
         is_mode_given=mode is not None,
         # None without floating IPs; otherwise their call, with the user's command behind it.
@@ -484,6 +486,8 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
     if settings.base_env.get(FINDING[0]):  # The node finds its cluster through DNS.
         passed |= {name: settings.base_env[name] for name in FINDING if name in settings.base_env}
     passed |= cleanup_variables(settings.cleanup_directories)
+    if program.group_file:
+        own[GROUP_FILE] = program.group_file
     return passed | dict(program.env) | dict(program.path_env) | {name: str(value) for name, value in own.items()}
 
 
