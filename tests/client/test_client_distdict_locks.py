@@ -9,9 +9,10 @@ import pytest
 from tests.client.fake_cluster import FakeCluster
 from zraft import Client, DistDict
 from zraft.client.kv import KeyValueClient
-from zraft.client.lock_holders import SINGLETON, own_note
+from zraft.client.lock_holders import SINGLETON, candidate_lease, own_note
 from zraft.client.patterns import dict_items
 from zraft.client.patterns.mirror import Mirror
+from zraft.errors import AccessDenied, InvalidRequest
 from zraft.machines.kv.commands import Change, KeyValue
 from zraft.machines.machine import Applied
 
@@ -145,3 +146,72 @@ def test_value_that_names_a_process_stays_an_item(client: Client, cached: bool) 
     data = DistDict(client, encoding="json", cached=cached)
     data["workers/1"] = {"host": "web1", "pid": 7}
     assert [*data] == ["workers/1"]
+
+
+def put_candidate(client: Client, *, is_marked: bool) -> bytes:
+    """Write the keys of a candidate whose client key allows no note, or else of a candidate of 0.22."""
+    lease = client._caller.perform(client.leases._grant(60, candidate_lease(7) if is_marked else 7))
+    client.kv.put(key := b"app/leader/%x" % lease.number, b"1", lease=lease)
+    if not is_marked:
+        client.kv.put("zraft.candidate.7", own_note(), lease=lease)
+    return key
+
+
+@pytest.mark.parametrize("is_marked", [False, True])
+def test_clear_and_popitem_keep_a_candidate(client, cached, is_marked) -> None:
+    key = put_candidate(client, is_marked=is_marked)
+    data = DistDict(client, "app/", encoding="json", cached=cached)
+    data.update(a=1, z=2)
+    assert [data.popitem(), data.popitem()] == [("a", 1), ("z", 2)]
+    with pytest.raises(KeyError):
+        data.popitem()
+    data.update(a=1, z=2)
+    data.clear()
+    assert [entry.key for entry in client.kv.list("app/")] == [key]
+
+
+def test_clear_keeps_a_campaign_that_begins_meanwhile(client, cached) -> None:
+    class Interrupted(DistDict):
+        def __iter__(self):
+            keys.append(put_candidate(client, is_marked=False))
+            return super().__iter__()
+
+    keys = []
+    client.kv.put("app/closed/1f", own_note(SINGLETON))
+    data = Interrupted(client, "app/", cached=cached)
+    data["a"] = 1
+    data.clear()
+    assert [entry.key for entry in client.kv.list("app/")] == [b"app/closed/1f", *keys]
+
+
+def test_clear_deletes_nothing_if_it_may_not_read_a_note(client, cached, monkeypatch) -> None:
+    def read_below_prefix(query):
+        if not query.key.startswith(b"app/"):
+            raise AccessDenied("outside the prefix")
+        return read(query)
+
+    put_candidate(client, is_marked=False)
+    data, read = DistDict(client, "app/", encoding="json", cached=cached), client.kv.read
+    data["z"] = 1
+    monkeypatch.setattr(client.kv, "read", read_below_prefix)
+    for remove in (data.clear, data.popitem):
+        with pytest.raises(InvalidRequest, match="app/leader/7 may be the candidate"):
+            remove()
+    assert len(client.kv.list("app/")) == 2
+
+
+def test_no_number_is_written_as_one_typed_character(client, cached) -> None:
+    client.kv.put("old", b"a")
+    data = DistDict(client, cached=cached)
+    assert data["old"] == 97 and data.compare_and_set("old", 97, 98)
+    data.update(a=32, b=33, c=126, d=127)
+    assert (data.setdefault("e", 100), data.increment("f", 65)) == (100, 65)
+    assert [entry.value for entry in client.kv.list()] == [
+        b" ",
+        b"\xcc!",
+        b"\xcc~",
+        b"\x7f",
+        b"\xccd",
+        b"\xccA",
+        b"\xccb",
+    ]

@@ -116,6 +116,59 @@ def test_close_inside_a_block_is_no_loss_and_hides_none(connect, kind):
 
 
 @each_kind
+def test_close_by_another_thread_is_a_loss(connect, kind):
+    with pytest.raises(LockLost), ThreadPoolExecutor(1) as pool, KINDS[kind](client := connect()):
+        pool.submit(client.close).result()
+        client.close()
+
+
+@each_kind
+def test_close_is_a_loss_only_for_other_tasks(cluster, kind):
+    async def closing_itself(client):
+        async with KINDS[kind](client):
+            await client.close()
+
+    async def closed_by_another(client):
+        with pytest.raises(LockLost):
+            async with KINDS[kind](client):
+                await asyncio.create_task(client.close())
+
+    run(cluster, closing_itself)
+    run(cluster, closed_by_another)
+
+
+def test_release_of_a_slot_of_another_thread_raises_unless_acquire_has_failed(connect):
+    shared = connect().semaphore("job", 1, 600)
+    assert shared.acquire()
+    shared.release()
+    shared.release()
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(shared.acquire).result()
+    with pytest.raises(InvalidRequest, match="has freed nothing"):
+        shared.release()
+    assert not shared.acquire(False)
+    shared.release()
+
+
+def test_release_of_a_slot_of_another_task_raises_unless_acquire_was_cancelled(cluster):
+    async def program(client):
+        async def acquire():
+            assert await shared.acquire()
+
+        shared = client.semaphore("job", 1, 600)
+        await acquire()
+        await shared.release()
+        await asyncio.create_task(acquire())
+        with pytest.raises(InvalidRequest, match="has freed nothing"):
+            await shared.release()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(shared.acquire(), 0)
+        await shared.release()
+
+    run(cluster, program)
+
+
+@each_kind
 def test_only_the_last_hold_of_a_block_counts(connect, kind):
     client = connect()
     guard = KINDS[kind](client)

@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import pickle
+import signal
 import subprocess
 import sys
 import threading
@@ -131,25 +132,42 @@ def test_end_waits_no_longer_than_the_timeout(cluster, connect, ending):
         client.kv.submit_put("a", b"")
 
 
-def test_block_that_raises_neither_waits_nor_replaces_its_error(cluster, connect):
-    with (
-        pytest.raises(KeyError, match="a submitted write has failed: InvalidRequest"),
-        connect(timeout_s=600) as client,
-    ):
-        failed_write(client, "missing")
-        swallow_writes(cluster)
-        future = client.kv.submit_put("a", b"")
-        raise KeyError
-    client.close()
-    assert future.exception(0)
+@pytest.mark.parametrize("error", [KeyError(), SystemExit(1), SystemExit("bad"), ExceptionGroup("", [KeyError()])])
+def test_block_that_raises_waits_and_prints_the_first_failure(cluster, connect, capsys, error):
+    with pytest.raises(type(error)), connect() as client:
+        for number in range(200):
+            client.kv.submit_put(f"{number}", b"")
+        client.submit_command("first", b"")
+        client.submit_command("second", b"")
+        raise error
+    assert len(cluster.store.space.entries) == 200
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "a submitted write has failed: InvalidRequest" in line and "first" in line
 
 
-def test_block_that_exits_with_a_failure_prints_the_unanswered_writes(cluster, connect, capsys):
-    with pytest.raises(SystemExit), connect(timeout_s=600) as client:
-        swallow_writes(cluster)
-        client.kv.submit_put("a", b"")
-        raise SystemExit(1)
+@pytest.mark.parametrize("error", [KeyboardInterrupt(), asyncio.CancelledError(), SystemExit(0), SystemExit(1)])
+def test_block_that_a_signal_interrupts_does_not_wait(cluster, connect, capsys, error):
+    def handler(*_):
+        raise error
+
+    before = signal.signal(signal.SIGUSR1, handler)
+    try:
+        with pytest.raises(type(error)), connect(timeout_s=600) as client:
+            swallow_writes(cluster)
+            client.kv.submit_put("a", b"")
+            signal.raise_signal(signal.SIGUSR1)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
     assert "1 of its submitted writes unanswered" in capsys.readouterr().err
+
+
+def test_end_is_quiet_about_an_error_that_was_awaited(connect):
+    async def read(future):
+        with pytest.raises(InvalidRequest):
+            await asyncio.wrap_future(future)
+
+    with connect() as client:
+        asyncio.run(read(client.submit_command("missing", b"")))
 
 
 def press_ctrl_c(*_):
@@ -219,11 +237,17 @@ def test_asynchronous_client_ends_in_the_same_way(cluster):
         await client.catalog.topic.submit_register("t")  # The fake cluster has no catalog.
         with pytest.raises(InvalidRequest, match="catalog"):
             await client.close()
+        with pytest.raises(KeyError):
+            async with AsyncClient(cluster.config) as client:
+                for number in range(400):
+                    client._part.kv.submit_put(f"{number}", b"")
+                raise KeyError
+        assert len(cluster.store.space.entries) == 400
         swallow_writes(cluster)
-        with pytest.raises(KeyError, match="1 of its submitted writes unanswered"):
+        with pytest.raises(asyncio.CancelledError, match="1 of its submitted writes unanswered"):
             async with AsyncClient(cluster.config, timeout_s=600) as client:
                 client._part.kv.submit_put("a", b"")
-                raise KeyError
+                raise asyncio.CancelledError
 
     asyncio.run(main())
 

@@ -69,3 +69,12 @@ def test_dict_of_an_async_client_skips_a_lock_of_etcd(zraft_client, zraft_config
 
     with zraft_client.lease() as lease:
         asyncio.run(run())
+
+
+def test_clear_keeps_a_leader_that_has_no_note(zraft_client: Client, cached: bool) -> None:
+    """A client key with a prefix does not allow a candidate to write its note."""
+    assert (election := zraft_client.election("app/leader")).campaign(b"web1")
+    assert zraft_client.kv.delete(f"zraft.candidate.{election.holder.lease.number:x}")
+    with DistDict(zraft_client, "app/", cached=cached) as data:
+        data.clear()
+    assert election.leader() == b"web1"

@@ -256,7 +256,7 @@ def test_attempt_without_time_does_not_wait_for_a_dead_program_to_expire(zraft_c
         assert not zraft_client.semaphore("s", 2).acquire(blocking=False)
 
 
-def test_release_that_frees_nothing_beside_a_holder_warns_once(zraft_client, caplog):
+def test_release_after_a_failed_acquire_warns_once(zraft_client, caplog):
     shared = zraft_client.semaphore("s", 1)
     with ThreadPoolExecutor(1) as pool:
         assert pool.submit(shared.acquire).result() and not shared.acquire(False)

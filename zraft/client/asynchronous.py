@@ -29,6 +29,7 @@ from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncS
 from zraft.client.patterns.call_sites import CallSite
 from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site, is_failure
 from zraft.client.patterns.other_work import leaving
+from zraft.client.patterns.owners import current_runner
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.query_watch import Following
@@ -190,7 +191,13 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Close the client as `Client.close` does. A call that another task still awaits fails."""
-        await close_in_thread(self._part.close)
+        await self._close(finishes_writes=True)
+
+    async def _close(self, *, finishes_writes: bool = False, failure: BaseException | None = None) -> None:
+        close = self._part._caller.close
+        await close_in_thread(
+            functools.partial(close, finishes_writes=finishes_writes, failure=failure, closer=current_runner())
+        )
 
     async def __aenter__(self) -> Self:
         return self
@@ -200,7 +207,7 @@ class AsyncClient:
     ) -> None:
         with leaving():
             if is_failure(error):
-                await close_in_thread(functools.partial(self._part._caller.close, failure=error))
+                await self._close(failure=error)
             else:
                 await self.close()
         if error is None:

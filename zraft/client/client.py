@@ -190,8 +190,8 @@ class Client:
         With `wait_s`, a ``with`` statement raises `LockTimeout` if the lock is not free in that time; `acquire` ignores
         it. If no node answers, you get the usual error after the client's `timeout_s` instead.
 
-        A block ends with `LockLost` if the lock was lost, unless `Lock.lost` has already told you so. If only the
-        release fails, the client logs that and keeps trying.
+        A block ends with `LockLost` if the lock was lost, unless `Lock.lost` has already told you so. That includes a
+        `close` by another thread or task. If only the release fails, the client logs that and keeps trying.
         """
         return Lock(self._caller, name, ttl_s, wait_s=wait_s)
 
@@ -444,8 +444,9 @@ class Client:
         expire. If no node answers, the release takes about 2 s, and the locks expire too.
 
         Once the client is closed, this raises the first error of a submitted write that you have not read from its
-        future, or else `OutcomeUnknown` if such a write is unfinished. The end of a ``with`` block does the same,
-        unless the block raises: then it does not wait, and only adds that error to your exception as a note.
+        future, or else `OutcomeUnknown` if such a write is unfinished. The end of a ``with`` block does the same.
+        If the block raises, it prints that error, and your exception goes on. It does not wait after Ctrl-C, a
+        cancellation, or a ``sys.exit`` in a signal handler.
         """
         self._caller.close(finishes_writes=True)
 

@@ -21,6 +21,7 @@ from zraft.client.calls.operations import described
 from zraft.client.client import Client
 from zraft.client.encodings import ENCODINGS
 from zraft.client.kv import checked_amount
+from zraft.client.lock_holders import candidates_among, may_be_in_queue
 from zraft.client.patterns.dict_items import SkippedKeys, is_item, items_among
 from zraft.client.patterns.mirror import Mirror
 from zraft.client.transactions import Compare, Delete, Put, raw, span
@@ -63,7 +64,8 @@ class DistDict(MutableMapping[str, Any]):
     prefix
         Prepended to every key, so that one store can hold several dicts. A dict skips the keys of holders and waiters
         of locks, and the records of `Client.once`, when it lists, counts, pops, clears or watches. Under a prefix, a
-        leased key with a value of your own is an item, and so is the candidate of an election.
+        leased key with a value of your own is an item, and so is the candidate of an election. But `clear` and
+        `popitem` leave the candidates of `Client.election` in place.
     timeout_s
         The timeout of the client, if one is created.
     encoding
@@ -210,14 +212,19 @@ class DistDict(MutableMapping[str, Any]):
         raise KeyError("the dict is empty")
 
     def _first_item(self) -> KeyValue | None:
-        """Return the entry of the first item, from the cluster. Keys of locks may precede it, so read more and more."""
+        """Return the entry of the first item, from the cluster. Locks and candidates may precede it, so read on."""
         limit = 1
         while True:
             entries = self._kv.list(self._prefix, limit=limit)
-            first = next((entry for entry in entries if is_item(self._prefix, entry)), None)
+            items = (entry for entry in entries if is_item(self._prefix, entry))
+            first = next((entry for entry in items if not self._candidates([entry])), None)
             if first is not None or len(entries) < limit:
                 return first
             limit *= 2
+
+    def _candidates(self, entries: list[KeyValue]) -> set[bytes]:
+        """Return the names of the items among `entries` whose removal would give an election a second leader."""
+        return candidates_among(self._kv, (each for each in entries if each.lease and is_item(self._prefix, each)))
 
     def compare_and_set(self, key: str, expected: Any, value: Any) -> bool:
         """Set `key` to `value` if its value is `expected`; return whether it was. Atomic.
@@ -304,6 +311,7 @@ class DistDict(MutableMapping[str, Any]):
         caller = self._client._caller
         if self._mirror is None:
             names = [raw(self._full_key(key)) for key in self]  # A subclass may hide keys, which then stay.
+            names = self._without_candidates(names)
             BulkWrite(caller, len(names), self._note).delete(names)
         elif self._prefix and (revision := self._delete_prefix()) is not None:
             self._mirror.note_empty(revision)
@@ -312,15 +320,26 @@ class DistDict(MutableMapping[str, Any]):
             self._mirror.reload()
             keys = set(self)
             entries = self._mirror.consistent_entries()
-            groups = groupby(entries, lambda entry: is_item(self._prefix, entry) and self._key(entry) in keys)
+            shown = [entry for entry in entries if is_item(self._prefix, entry) and self._key(entry) in keys]
+            names_to_delete = {entry.key for entry in shown} - self._candidates(shown)
+            groups = groupby(entries, lambda entry: entry.key in names_to_delete)
             between_locks = [[*group] for are_items, group in groups if are_items]
             BulkWrite(caller, sum(map(len, between_locks)), self._note).delete_ranges(between_locks)
 
+    def _without_candidates(self, names: list[bytes]) -> list[bytes]:
+        """Return the names that are not those of candidates. A campaign that begins later has a new name."""
+        suspects = set(filter(may_be_in_queue, names)) if self._prefix else set()
+        if not suspects:
+            return names
+        found = self._kv.read(Range(*span(self._prefix, None, prefix=True), keys_only=True))
+        candidates = candidates_among(self._kv, (entry for entry in found.entries if entry.key in suspects))
+        return [name for name in names if name not in candidates]
+
     def _delete_prefix(self) -> int | None:
-        """Delete all keys in one transaction, and return its revision; None if a lock may lie among them."""
+        """Delete all keys in one transaction, and return its revision; None if a lock or election may lie there."""
         for _ in range(_CLEAR_ATTEMPTS):
             found = self._kv.read(Range(*span(self._prefix, None, prefix=True)))
-            if not all(is_item(self._prefix, entry) for entry in found.entries):
+            if not all(is_item(self._prefix, entry) for entry in found.entries) or self._candidates(found.entries):
                 break
             # A lock that is taken meanwhile has a new key, with a lease.
             if any(entry.lease for entry in found.entries):

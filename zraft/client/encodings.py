@@ -65,9 +65,9 @@ class Encoding(NamedTuple):
 
 
 def _dump_msgpack(value: Any) -> bytes:
-    """Encode as msgpack, with 48 to 57 as ``uint 8``: their shortest form is the same byte as the texts 0 to 9."""
+    """Encode as msgpack, with 33 to 126 as ``uint 8``: their shortest form is the same byte as a typed character."""
     data = msgspec.msgpack.encode(value)
-    if data.isdigit():
+    if len(data) == 1 and b"!" <= data <= b"~":
         return b"\xcc" + data  # 0xcc is the tag of ``uint 8``.
     return data
 

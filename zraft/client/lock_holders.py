@@ -45,8 +45,16 @@ from zraft.wire.requests import From
 
 VALUE_SHOWN_MAX = 1_024
 """How many bytes of a candidate's value `Client.locks` returns."""
-_NOTE_KEY = b"zraft.candidate.%x"
+_NOTE_PREFIX = b"zraft.candidate."
+_NOTE_KEY = _NOTE_PREFIX + b"%x"
 """The key for the note of an election's candidate. It has no slash, so it is in no lock's queue."""
+_CANDIDATE_MARK = 0x7E1EC
+"""The first five hexadecimal digits of a candidate's lease, since its client key may not allow it to write a note.
+
+All numbers of `new_lease_number` are lower.
+"""
+_RANDOM_BITS = 44
+"""How many bits of that lease follow the mark."""
 _ONCE_PREFIX = commands.once_key(b"")
 _QUEUE_KEY = re.compile(rb".+/[0-9a-f]+", re.DOTALL)
 """Matches a key in a lock's queue: the lock's name, a slash, and a lease in hexadecimal."""
@@ -184,6 +192,41 @@ def _name_of(key: bytes, lease: int) -> bytes:
 def is_lock_key(key: bytes, lease: int) -> bool:
     """Return whether a lock or an election has written a key."""
     return bool(lease and (_name_of(key, lease) or key == _NOTE_KEY % lease))
+
+
+def candidate_lease(random_number: int) -> int:
+    """Turn a random number into the number of a candidate's lease."""
+    return _CANDIDATE_MARK << _RANDOM_BITS | random_number % (1 << _RANDOM_BITS)
+
+
+def may_be_in_queue(key: bytes) -> bool:
+    """Return whether a key has the form of those in a lock's queue."""
+    return _QUEUE_KEY.fullmatch(key) is not None
+
+
+def candidates_among(kv: KeyValueClient, entries: Iterable[KeyValue]) -> set[bytes]:
+    """Return the keys of those entries that stand for candidates of an `Election`.
+
+    Old clients: the lease of a candidate of 0.22 has no mark, so only its note tells it from a user's key.
+
+    Raises
+    ------
+    InvalidRequest
+        The answer depends on a note that this client may not read.
+    """
+    queued = {each.key: each.lease for each in entries if _name_of(each.key, each.lease)}
+    unmarked = {key: lease for key, lease in queued.items() if lease != candidate_lease(lease)}
+    if not unmarked:
+        return set(queued)
+    try:
+        found = kv.read(Range(_NOTE_PREFIX, end_of_prefix(_NOTE_PREFIX), keys_only=True))
+    except AccessDenied as error:
+        raise InvalidRequest(
+            f"nothing was deleted, since {printable(min(unmarked))} may be the candidate of an election, and this "
+            "client key cannot check that; delete the key by name, or move it out of the dict's prefix"
+        ) from error
+    notes = {each.key for each in found.entries}
+    return {key for key, lease in queued.items() if key not in unmarked or _NOTE_KEY % lease in notes}
 
 
 def attempt_key(name: bytes) -> bytes:

@@ -16,7 +16,8 @@ from typing import Any, cast
 
 from zraft.client.calls.call import Call
 from zraft.client.calls.operations import Wait, Work
-from zraft.client.calls.submitted import SubmittedWrites, report_with
+from zraft.client.calls.submitted import SubmittedWrites, report_with, waits_for_writes
+from zraft.client.patterns.owners import Runner, current_runner
 from zraft.client.patterns.servers import warn_of_uwsgi
 from zraft.client.transport.connection import Connection, closed_error
 from zraft.client.transport.keepalive import LeaseKeeper
@@ -59,6 +60,8 @@ class Caller:
     """The connection of a client, with its leases and its watches; the parameters are those of `Connection`."""
 
     _is_open = False
+    _closer: Runner | None = None
+    """The thread or task whose `close` has released the locks."""
     has_left_block = False
     """Whether the client closes at the end of its ``with`` block."""
 
@@ -128,6 +131,11 @@ class Caller:
         return self._is_open
 
     @property
+    def was_closed_here(self) -> bool:
+        """Whether the calling thread or task has closed the client, and so knows that its locks are released."""
+        return self._closer is not None and current_runner().includes(self._closer)
+
+    @property
     def timeout_s(self) -> float:
         """How long each call may take before it fails."""
         return self._newest.connection.timeout_s
@@ -195,12 +203,15 @@ class Caller:
                     resume = work.throw
                     outcome = error
 
-    def close(self, *, finishes_writes: bool = False, failure: BaseException | None = None) -> None:
+    def close(
+        self, *, finishes_writes: bool = False, failure: BaseException | None = None, closer: Runner | None = None
+    ) -> None:
         """Release the locks, fail all calls in flight, and free the client's resources in this process.
 
         With `finishes_writes`, first wait for the writes that the program has submitted, and in the end raise the error
         that `SubmittedWrites.end` returns. That error is reported with the `failure` that ends the client's block, or
-        with the exception that interrupts the wait.
+        with the exception that interrupts the wait. After a `failure`, `waits_for_writes` decides whether to wait.
+        `closer` is the task for which this thread closes the client, if any.
         """
         if sys.is_finalizing():  # Python has stopped the threads that would do this.
             return
@@ -212,7 +223,8 @@ class Caller:
             close()
         error = None
         try:
-            if finishes_writes and self._is_open and not own.connection.is_inside_loop:
+            waits = finishes_writes or waits_for_writes(failure)
+            if waits and self._is_open and not own.connection.is_inside_loop:
                 own.writes.wait(monotonic())
         except BaseException as interruption:
             failure = interruption
@@ -221,6 +233,7 @@ class Caller:
             was_open = self._is_open
             self._is_open = False
             if was_open:
+                self._closer = closer or current_runner()
                 error = own.writes.end()
                 if failure is not None and error is not None:
                     report_with(failure, error)

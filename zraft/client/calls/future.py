@@ -90,6 +90,13 @@ class QuickFuture[Result](Future[Result]):
                 self._note_error_read()
             raise
 
+    def _get_snapshot(self) -> tuple[bool, bool, Any, BaseException | None]:
+        """Return the outcome to `asyncio.wrap_future`, which calls neither `result` nor `exception`."""
+        done, cancelled, result, error = super()._get_snapshot()  # type: ignore[misc]
+        if error is not None:
+            self._note_error_read()
+        return done, cancelled, result, error
+
     def _note_error_read(self) -> None:
         """Do nothing. A subclass learns here that the consumer has got the error."""
 

@@ -10,11 +10,13 @@ import sys
 import time
 import weakref
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from zraft.errors import OutcomeUnknown
 from zraft.system.clock import monotonic
 from zraft.system.host import this_process
+from zraft.system.threads import is_from_signal_handler
 
 _LOOK_S = 0.002
 """How often `SubmittedWrites.wait` looks at the writes. It takes no lock, so that a signal handler may wait too."""
@@ -103,12 +105,18 @@ class UnreadError:
             self._writes.dropped(self.failure)
 
 
+def waits_for_writes(failure: BaseException | None) -> bool:
+    """Return whether a client's block that ends with `failure` waits for the writes. An interruption does not."""
+    if isinstance(failure, SystemExit):
+        return not is_from_signal_handler(failure)
+    return isinstance(failure, Exception)
+
+
 def report_with(failure: BaseException, error: BaseException) -> None:
-    """Show an error of `SubmittedWrites.end` together with the exception that ends the client."""
-    if isinstance(failure, SystemExit):  # Python prints no traceback for it, and so no notes.
-        print(_failure_line(error), file=sys.stderr)
-    else:
-        failure.add_note(_failure_line(error))
+    """Print an error of `SubmittedWrites.end`, and add it as a note to the exception that ends the client."""
+    failure.add_note(_failure_line(error))
+    with suppress(OSError, ValueError):  # A broken or closed stderr must not replace the program's exception.
+        print(_failure_line(error), file=sys.stderr)  # A program that catches the exception shows no note.
 
 
 def _failure_line(error: BaseException) -> str:

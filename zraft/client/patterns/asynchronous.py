@@ -395,7 +395,7 @@ class AsyncSemaphore(_Holder, AsyncBlockManager):
         return perform(self._part._caller, described(self._part.acquire)(timeout_s, timeout, blocking=blocking))
 
     def release(self) -> Coroutine[Any, Any, None]:
-        """Release the caller's slot to the next waiter; it does no harm if none is held."""
+        """Release the caller's slot to the next waiter, as `Semaphore.release` does."""
         return perform(self._part._caller, described(self._part.release)())
 
     @property
