@@ -1,13 +1,19 @@
 """A FastAPI application under uvicorn with two workers, through a killed leader and a loss of quorum."""
 
+import asyncio
+import re
 import sys
 import threading
 from collections import Counter
+from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from random import Random
 
 import pytest
+from fastapi import Depends, FastAPI, Request
 
+import zraft
 from tests.patterns.programs import get
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.ports import free_port
@@ -116,3 +122,29 @@ def test_fastapi_application_stays_exclusive_and_responsive_through_faults(three
     server.wait(PATIENCE_S)
     assert holders(records) == {}
     assert "Traceback" not in programs.output, programs.output
+
+
+@pytest.mark.processes
+def test_dependency_of_the_manual_answers_with_an_error_after_a_lost_lock(zraft_config):
+    manual = (Path(zraft.__file__).parent / "docs/python/recipes.md").read_text()
+    (example,) = re.findall(r"```py\n(async def locked.*?)```", manual, re.DOTALL)
+    app, sent = FastAPI(), []
+
+    async def send(message):
+        sent.append(message)
+
+    async def scenario():
+        async with zraft.AsyncClient() as client:
+
+            async def lose():
+                await client.kv.delete((await client.locks("report"))[0].key)
+
+            app.state.lock = client.lock("report")
+            names = {"app": app, "lose": lose, "AsyncIterator": AsyncIterator, "Depends": Depends, "Request": Request}
+            exec(example.replace('return "done"', 'await lose(); return "done"'), names)
+            request = {"type": "http", "method": "POST", "path": "/report", "headers": [], "query_string": b""}
+            with pytest.raises(zraft.LockLost):
+                await app(request, asyncio.Event().wait, send)
+
+    asyncio.run(scenario())
+    assert sent[0]["status"] == 500

@@ -4,6 +4,8 @@ import asyncio
 import json
 import os
 import sqlite3
+import subprocess
+import sys
 import threading
 import time
 from contextlib import ExitStack, closing
@@ -27,7 +29,7 @@ from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 from zraft.contrib.apscheduler import run_as_singleton
 from zraft.contrib.job_stores import Delay, SharedStore
-from zraft.errors import Unavailable
+from zraft.errors import InvalidRequest, Unavailable
 
 processes = pytest.mark.processes
 PAST, FUTURE = datetime(2020, 1, 1, tzinfo=UTC), datetime(2037, 1, 1, tzinfo=UTC)
@@ -349,3 +351,89 @@ def test_one_off_job_with_a_used_id_and_arguments_runs_if_its_date_differs(new, 
         scheduler.add_job(work, "date", ["a"], id="j", run_date=due)
         settle(scheduler)
     assert RUNS == ["a", "a"]
+
+
+@processes
+def test_only_a_standby_refuses_a_one_off_job_in_memory(new, zraft_client):
+    run_as_singleton(zraft_client, "s", active := new(), grace_s=0.2)
+    active.add_job(work, args=["active"], jobstore="memory")
+    (standby := new()).add_job(work, "date", ["before"], run_date=FUTURE, jobstore="memory")
+    run_as_singleton(zraft_client, "s", standby, grace_s=0.2)
+    with pytest.raises(InvalidRequest, match="job store in a database"):
+        standby.add_job(work, args=["lost"], jobstore="memory")
+    standby.add_job(work, "interval", ["recurring"], days=1, jobstore="memory")
+    assert sorted(job.args[0] for job in standby.get_jobs()) == ["before", "recurring"]
+    eventually("it runs", lambda: RUNS == ["active"])
+
+
+@processes
+@pytest.mark.parametrize("stop", ["close", "close in the job", "shutdown"])
+def test_planned_stop_keeps_the_lock_for_a_running_job_and_causes_no_misfire(new, join, zraft_client, stop):
+    job, standby = join(first := new()), join(second := new())
+    began, go = threading.Event(), threading.Event()
+    ACTIONS["slow"] = lambda: (stop == "close in the job" and job.close(), began.set(), go.wait(PATIENCE_S))
+    first.add_job(work, args=["slow"], jobstore="memory")
+    assert began.wait(PATIENCE_S)
+    if stop == "shutdown":
+        threading.Thread(target=first.shutdown).start()
+        eventually("it starts no more jobs", lambda: not first.running)
+    else:
+        job.close()
+    second.add_job(work, args=["meanwhile"], misfire_grace_time=1)
+    time.sleep(2.5)  # Longer than `grace_s` and the job's grace time together.
+    was_active = standby.is_active
+    go.set()
+    assert not was_active
+    eventually(lambda: str(RUNS), lambda: RUNS == ["slow", "meanwhile"])
+    assert zraft_client.kv.get("s.runs/") is None, "the stop would excuse a later handover too"
+
+
+@processes
+def test_lost_lock_does_not_wait_for_a_running_job(new, join, zraft_client, caplog):
+    job, go = join(scheduler := new()), threading.Event()
+    token = job.token
+    ACTIONS["slow"] = lambda: go.wait(PATIENCE_S)
+    scheduler.add_job(work, args=["slow"])
+    eventually("it runs", lambda: "slow" not in ACTIONS)
+    zraft_client.kv.delete(zraft_client.locks("s")[0].key)
+    eventually("it is active again", lambda: job.token > token)
+    assert not RUNS and "may overlap" in caplog.text
+    go.set()
+
+
+SLOW_JOB = """
+import asyncio, sys, threading, zraft
+from apscheduler.schedulers.asyncio import AsyncIOScheduler
+from apscheduler.schedulers.background import BackgroundScheduler
+from zraft.contrib.apscheduler import run_as_singleton
+began = threading.Event()
+def start(client, scheduler):
+    scheduler.add_job(lambda: (began.set(), print(flush=True), sys.stdin.read()), misfire_grace_time=None)
+    run_as_singleton(client, "s", scheduler, grace_s=0.2, ttl_s=600)
+    return scheduler
+async def main(end):
+    async with zraft.AsyncClient() as client:
+        scheduler = start(client, AsyncIOScheduler())
+        await asyncio.to_thread(began.wait)
+        end(scheduler)
+"""
+
+
+@processes
+@pytest.mark.parametrize(
+    "program",
+    [
+        "start(zraft.Client(), BackgroundScheduler()); began.wait()",
+        "with zraft.Client() as client: start(client, BackgroundScheduler()); began.wait()",
+        "asyncio.run(main(id))",
+        "asyncio.run(main(AsyncIOScheduler.shutdown))",
+    ],
+)
+def test_exit_hands_over_when_the_job_in_a_thread_has_ended(zraft_client, program):
+    pipes = dict.fromkeys(("stdin", "stdout"), subprocess.PIPE)
+    with subprocess.Popen([sys.executable, "-c", SLOW_JOB + program], **pipes) as worker:
+        assert worker.stdout.readline()
+        lock = zraft_client.lock("s")
+        assert not lock.acquire(1.5)
+        worker.stdin.close()
+        assert lock.acquire(PATIENCE_S) and worker.wait(PATIENCE_S) == 0

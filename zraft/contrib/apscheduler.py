@@ -10,10 +10,12 @@ asynchronous client or singleton.
 """
 
 import asyncio
+import atexit
 import importlib
 import threading
 import time
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, overload
 
 from apscheduler import events
@@ -28,7 +30,7 @@ from zraft.client.patterns.runs import log
 from zraft.client.patterns.singleton import Singleton
 from zraft.contrib.job_runs import Records
 from zraft.contrib.job_stores import POLL_S, Delay, GuardedStore, LocalStore, SharedStore
-from zraft.errors import WrongArgument
+from zraft.errors import WrongArgument, ZraftError
 
 _EXECUTOR_POLL_S = 0.01
 """How often a stopping scheduler polls its executors. It must poll, since a job whose pool broke sends no event."""
@@ -69,7 +71,7 @@ def run_as_singleton(
         log.warning(*declined_warning)
         return _Absent(client._part._new_singleton(name, None, None, None, **times))
 
-    singleton = client._new_singleton(name, shared.resume, shared.pause, None, **times)
+    singleton = client._new_singleton(name, None, shared.stop, shared.run, **times)
     client._caller.connection.check_open()  # APScheduler only logs the error of a listener.
     if scheduler.running:
         return shared.attach(singleton).start()
@@ -130,7 +132,14 @@ class _SharedScheduler:
         self.attached = threading.Event()
         """Set once `attach` has connected the scheduler with its singleton."""
         self._grace_s = 0.0
-        """How long a handover waits for running jobs; taken from the singleton in `attach`."""
+        """How long an unplanned handover waits for running jobs; taken from the singleton in `attach`."""
+        self._joined_by = time.monotonic() + client.timeout_s
+        """When this process should know whether it is active or a standby."""
+        self._seen_running_at = time.time()
+        """When the lock holder last found its scheduler running. A `shutdown` sends its event only after the jobs."""
+        self._stopping = threading.Condition()
+        self._stopped_token = 0
+        """The fencing token of the last `run` that was told to end."""
         scheduler.add_listener(lambda event: self._wrap_store(event.alias), events.EVENT_JOBSTORE_ADDED)
         for alias in scheduler._jobstores:
             self._wrap_store(alias)
@@ -144,45 +153,103 @@ class _SharedScheduler:
         self.attached.set()
         return job
 
-    def resume(self) -> None:
-        """Let the scheduler run jobs. The singleton calls this when it has acquired the lock."""
+    def run(self) -> None:
+        """Let the scheduler run jobs until `stop`, and wait for their end. The singleton keeps its lock meanwhile.
+
+        In `stop`, that wait would also hold up `Singleton.close`, which a job may be calling.
+        """
+        token = self._singleton.token
         self._catch_up()
         self._scheduler.resume()
+        with self._stopping:
+            self._stopping.wait_for(lambda: self._stopped_token == token)
+        at_exit = partial(self._join_if_idle, threading.current_thread())
+        atexit.register(at_exit)
+        try:
+            self._pause()
+        finally:
+            atexit.unregister(at_exit)
 
-    def pause(self) -> None:
-        """Stop starting jobs before a handover, and wait up to `grace_s` for the claimed and the running ones."""
+    def stop(self) -> None:
+        """Tell `run` to end."""
+        with self._stopping:
+            self._stopped_token = self._singleton.token
+            self._stopping.notify()
+
+    def _pause(self) -> None:
+        """Stop starting jobs, and wait for the claimed and running ones; beyond `grace_s` only in a planned stop."""
         deadline = time.monotonic() + self._grace_s
+        self._note_planned_stop()
         while self._has_claims() and time.monotonic() < deadline:
             time.sleep(_EXECUTOR_POLL_S)
         self._stop_submitting()
-        while self._has_running_jobs() and time.monotonic() < deadline:
+        while self._has_running_jobs():
+            if time.monotonic() >= deadline and not self._is_stop_planned():
+                log.warning("scheduler hands over after grace_s; a job still runs, and may overlap with the next")
+                return
             time.sleep(_EXECUTOR_POLL_S)
-        if self._has_running_jobs():
-            log.warning("scheduler hands over after grace_s; a job still runs, and may overlap with the next")
+
+    def _join_if_idle(self, runner: threading.Thread) -> None:
+        """At the exit, let `run` notice that the last job has ended. Otherwise the lock would stay until it expires."""
+        if not self._has_running_jobs():
+            runner.join(POLL_S)
 
     async def resume_in_loop(self) -> None:
-        """Do the same as `resume`, without blocking the event loop."""
+        """Do the same as the beginning of `run`, without blocking the event loop."""
         await asyncio.to_thread(self._catch_up)
         self._scheduler.resume()
 
     async def pause_in_loop(self) -> None:
-        """Do the same as `pause`, without blocking the event loop, and without a deadline of its own."""
+        """Do the same as `_pause`, without blocking the event loop, and without a deadline of its own."""
+        self._note_planned_stop()
         while self._has_claims():
             await asyncio.sleep(_EXECUTOR_POLL_S)
         self._stop_submitting()
+        try:
+            await self._await_running_jobs()
+        except asyncio.CancelledError:  # The loop shuts down, and cancels the jobs too; but those in threads go on.
+            await self._await_running_jobs()
+            raise
+
+    async def _await_running_jobs(self) -> None:
         while self._has_running_jobs():
             await asyncio.sleep(_EXECUTOR_POLL_S)
+
+    @property
+    def _part(self) -> Singleton:
+        """The blocking singleton, which an `AsyncSingleton` wraps."""
+        return self._singleton if isinstance(self._singleton, Singleton) else self._singleton._part
+
+    def _is_stop_planned(self) -> bool:
+        """Return whether the singleton is closing, and has not given up its lock for a failure."""
+        run = self._part._run
+        return self._part._closing.is_set() and run is not None and not run.has_quit
+
+    def _note_planned_stop(self) -> None:
+        """Tell the next lock holder since when runs have been held up, so that it takes none for a misfire."""
+        if self._is_stop_planned():
+            try:
+                self._records.note_stop(time.time() if self._scheduler.running else self._seen_running_at)
+            except ZraftError as error:
+                log.warning("scheduler cannot record its stop, so the next may skip runs as misfires: %s", error)
+
+    def _is_standby(self) -> bool:
+        """Return whether this process is in the queue, and not active. Just after it has joined, wait to learn it."""
+        if not self.attached.is_set():
+            return False
+        while not (self._part.token or self._part.was_standby) and time.monotonic() < self._joined_by:
+            time.sleep(_EXECUTOR_POLL_S)
+        return self._token() is None
 
     def _wrap_store(self, alias: str) -> None:
         """Replace one of the scheduler's job stores by a `GuardedStore` around it."""
         with self._scheduler._jobstores_lock:
             store = self._scheduler._jobstores[alias]
             store = store.store if isinstance(store, GuardedStore) else store
-            wrapper_class = LocalStore if isinstance(store, MemoryJobStore) else SharedStore
+            is_local = isinstance(store, MemoryJobStore)
+            wrap = partial(LocalStore, is_standby=self._is_standby) if is_local else SharedStore
             in_loop = not isinstance(self._scheduler, BlockingScheduler)  # A BackgroundScheduler is one too.
-            self._scheduler._jobstores[alias] = wrapper_class(
-                store, alias, self._records, self._delay, self._token, in_loop
-            )
+            self._scheduler._jobstores[alias] = wrap(store, alias, self._records, self._delay, self._token, in_loop)
 
     def _stores(self) -> list[GuardedStore]:
         return [each for each in self._scheduler._jobstores.copy().values() if isinstance(each, GuardedStore)]
@@ -193,10 +260,11 @@ class _SharedScheduler:
         If a store fails and there is no standby, the process keeps the lock, since the jobs of its other stores still
         run. If a store hangs, no job runs at all. Then it hands over in any case, which logs the reason.
         """
+        if self._scheduler.running:
+            self._seen_running_at = time.time()
         reasons = (each.rounds.obstacle(token) for each in self._stores())
         why = next(filter(None, reasons), "")  # The first reason that is not empty.
-        singleton = self._singleton if isinstance(self._singleton, Singleton) else self._singleton._part
-        lock_holder = singleton._holder
+        lock_holder = self._part._holder
         hangs = any(each.rounds.hangs for each in self._stores())
         must_hand_over = why and (hangs or (lock_holder is not None and lock_holder.poll_standby()))
         return why if must_hand_over else ""
@@ -215,8 +283,13 @@ class _SharedScheduler:
         """Read the last runs from the cluster, and let the jobs in memory continue after them."""
         self.attached.wait()
         # The previous lock holder may have stopped starting jobs up to `grace_s` ago. That delay is no misfire.
-        handover_began = max(time.time() - self._grace_s, self._created_at.timestamp())
+        created_at = self._created_at.timestamp()
+        handover_began = max(time.time() - self._grace_s, created_at)
         entries = self._records.load()
+        if (stopped_at := self._records.take_stop(entries)) is not None:  # It may have waited longer for its jobs.
+            # Unless this process has waited for that, the time before its start is an ordinary downtime.
+            held_up_since = stopped_at if self._singleton.was_standby else max(stopped_at, created_at)
+            handover_began = min(handover_began, held_up_since)
         with self._scheduler._jobstores_lock:
             for store in self._stores():
                 if isinstance(store, LocalStore):
@@ -240,4 +313,5 @@ class _SharedScheduler:
 
     def _has_running_jobs(self) -> bool:
         executors = self._scheduler._executors.copy().values()  # Copied, since other threads change these dicts.
-        return any(any(executor._instances.copy().values()) for executor in executors)
+        is_submitted = any(any(executor._instances.copy().values()) for executor in executors)
+        return is_submitted or any(store.calls for store in self._stores())

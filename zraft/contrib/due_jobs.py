@@ -1,7 +1,7 @@
 """The jobs of APScheduler as its executors get them from `job_stores`."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Self
 
@@ -28,6 +28,8 @@ class DueJob(Job):  # type: ignore[misc]
     """The record to write for these runs."""
     begin: Callable[[DueJob], bool] | None = None
     """Called when the job leaves the executor's queue; returns whether it may still run."""
+    calls: set[object] = field(default_factory=set)
+    """Has an element for each call of the job's function that runs now, unless it is a coroutine."""
     coalesce = False  # `run_times` is coalesced already.
 
     def __getattr__(self, name: str) -> Any:
@@ -41,7 +43,7 @@ class DueJob(Job):  # type: ignore[misc]
     @property
     def func(self) -> Any:
         """The function that the executor calls."""
-        return self.job.func if self.begin is None or self.is_coroutine else self._call
+        return self.job.func if self.is_coroutine else self._call
 
     @property
     def is_coroutine(self) -> bool:
@@ -58,7 +60,11 @@ class DueJob(Job):  # type: ignore[misc]
         return self.run_times
 
     def _call(self, /, *arguments: Any, **options: Any) -> Any:
-        return self.job.func(*arguments, **options) if self._may_begin() else None
+        self.calls.add(call := object())
+        try:
+            return self.job.func(*arguments, **options) if self._may_begin() else None
+        finally:
+            self.calls.remove(call)
 
     def _may_begin(self) -> bool:
         """Call `begin`, if there is one, and return whether the job may still run."""

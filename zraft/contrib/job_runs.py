@@ -1,6 +1,7 @@
 """The last run of each job of APScheduler, as a record in the cluster.
 
-A record is the value of a key below ``NAME.runs/``. It tells the next lock holder which runs are done.
+A record is the value of a key below ``NAME.runs/``. It tells the next lock holder which runs are done. The key
+``NAME.runs/`` itself tells it since when a planned stop has held the runs up.
 """
 
 import re
@@ -16,6 +17,7 @@ from apscheduler.triggers.interval import IntervalTrigger
 
 from zraft.client.calls.call import disowned
 from zraft.client.client import Client
+from zraft.client.transactions import raw
 from zraft.contrib.key_names import key_for
 from zraft.machines.kv.commands import LEASE_S_MAX, KeyValue
 from zraft.wire.decoding import from_json
@@ -114,6 +116,17 @@ class Records:
         for write in [*map(disowned, writes)]:
             write.result()
         return {each.key: each for each in entries}
+
+    def note_stop(self, at: float) -> None:
+        """Submit the Unix time since which this process has started no run. The release of its lock follows that."""
+        disowned(self._client.kv.submit_put(self._prefix, msgspec.json.encode(at), ttl_s=UNLIMITED_GRACE_S))
+
+    def take_stop(self, entries: dict[bytes, KeyValue]) -> float | None:
+        """Return the time of the previous lock holder's `note_stop`, if any. Delete it, so that it counts only once."""
+        if (entry := entries.get(raw(self._prefix))) is None:
+            return None
+        self._client.kv.compare_and_set(entry.key, entry.mod_revision, None)
+        return from_json(entry.value, float)
 
     def read(self, key: bytes) -> Future[KeyValue | None]:
         """Submit the read of an entry."""

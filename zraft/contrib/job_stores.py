@@ -34,6 +34,7 @@ from apscheduler.util import datetime_repr
 from zraft.contrib.due_jobs import DueJob
 from zraft.contrib.job_runs import ADDRESS, RANDOM_ID, LastRun, Records, arguments_checksum, last_run, run_after
 from zraft.contrib.rounds import Rounds, cause
+from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import KeyValue
 
 POLL_S = 0.5
@@ -81,6 +82,8 @@ class GuardedStore(ABC):
         self._token = token
         self.rounds = Rounds(f"the job store {alias}")
         self._in_loop = in_loop
+        self.calls: set[object] = set()
+        """The `DueJob.calls` of all jobs. An asyncio executor that is shut down forgets the threads that still run."""
 
         # In an event loop, one round may continue the work of the previous one.
         self._reads: dict[tuple[int, bytes], Future[KeyValue | None]] = {}
@@ -153,7 +156,7 @@ class GuardedStore(ABC):
             if times := [each for each in due if last is None or each.astimezone(UTC) > last.at]:
                 trigger = self._records.trigger(job, is_local=isinstance(self, LocalStore))
                 record = LastRun(times[-1].astimezone(UTC), trigger, token, self._alias, arguments_checksum(job))
-                found.append(DueJob(job, times[-1:] if job.coalesce else times, key, entry, record))
+                found.append(DueJob(job, times[-1:] if job.coalesce else times, key, entry, record, calls=self.calls))
             elif due:
                 _log.info('the run of "%s" at %s is skipped, since it is stored as done', job, due[-1])
                 with self._logging_errors():
@@ -192,8 +195,9 @@ class LocalStore(GuardedStore):
     the record, on the condition that no other process has changed it.
     """
 
-    def __init__(self, *arguments: Any) -> None:
+    def __init__(self, *arguments: Any, is_standby: Callable[[], bool] = lambda: False) -> None:
         super().__init__(*arguments)
+        self._is_standby = is_standby
         self._unanswered: dict[str, tuple[LastRun, LastRun | None]] = {}
         """By job id: a claim that is not confirmed, so that its run has not started, and the record before it."""
         self.claims: dict[str, tuple[DueJob, Future[int | None]]] = {}
@@ -211,6 +215,15 @@ class LocalStore(GuardedStore):
             elif has_run_meanwhile and not isinstance(job.trigger, DateTrigger):
                 # Until now another process has run the job by a different trigger, so this trigger applies from now on.
                 _reschedule(job, job.trigger.get_next_fire_time(None, datetime.now(job.next_run_time.tzinfo)))
+
+    def add_job(self, job: Any) -> None:
+        """Add a job. A standby refuses a one-off job; a recurring one may be one that each process adds."""
+        if isinstance(job.trigger, DateTrigger) and self._is_standby():
+            raise InvalidRequest(
+                f'cannot add the one-off job "{job.name}": this worker is not active, and no other would know the job; '
+                "use a job store in a database, such as SQLAlchemyJobStore, or add the job before run_as_singleton"
+            )
+        self.store.add_job(job)
 
     def update_job(self, job: Any) -> None:
         """Store a changed job."""
