@@ -1,9 +1,11 @@
 """`zraft.testing`: a class without a cluster."""
 
 import dataclasses
+import itertools
 import subprocess
 import sys
 import threading
+import time
 from typing import Any
 from uuid import UUID, uuid4
 
@@ -36,7 +38,7 @@ class Shop(zraft.Replicated):
     def add(self, item: Item, for_ms: int = 1_000) -> int:
         item.until_ms = self.at.time_ms + for_ms
         self.items.append(item)
-        return id(self.items)
+        return len(self.items)
 
     @zraft.command
     def fail(self, how: str, after_a_change: bool = False) -> None:
@@ -64,7 +66,9 @@ def test_it_is_reached_by_a_plain_import() -> None:
 
 def test_calls_go_through_the_codec_and_a_restart() -> None:
     shop, item = machine(Shop), Item("tea")
-    assert shop.add(item) != shop.add.submit({"name": "cups"}).result(), "the state is another object"
+    state = shop.__target__.caller._adapter.state
+    assert (shop.add(item), shop.add.submit({"name": "cups"}).result()) == (1, 2)
+    assert shop.__target__.caller._adapter.state is not state
     assert item.until_ms == 0 and shop.fresh() == ["tea", "cups"] and machine(Shop).fresh() == []
     with pytest.raises(WrongArgument):
         shop.add("tea")
@@ -138,3 +142,45 @@ def test_class_that_a_node_would_refuse_is_refused() -> None:
 
     with pytest.raises(ConfigError, match="the field id"):
         machine(Random)
+
+
+class Unsteady(zraft.Replicated):
+    errors = (SoldOut,)
+    values: list[Any] = []
+
+    @zraft.command
+    def stamp(self) -> None:
+        self.values.append(time.time_ns())
+
+    @zraft.command
+    def draw(self) -> UUID:
+        return uuid4()
+
+    @zraft.command
+    def refuse(self) -> None:
+        raise SoldOut(str(uuid4()))
+
+    @zraft.command
+    def fail_by_turns(self) -> None:
+        if next(TURNS) % 2:
+            raise RuntimeError
+
+    @zraft.command
+    def keep(self) -> int:
+        self.values.append(Item("kept", self.at.time_ms))
+        return len(self.values)
+
+
+TURNS = itertools.count(1)
+
+
+@pytest.mark.parametrize(
+    ("name", "what"),
+    [("stamp", "Unsteady.values"), ("draw", "its answer"), ("refuse", "its answer"), ("fail_by_turns", "its answer")],
+)
+def test_command_whose_second_run_differs_is_reported_and_undone(name, what):
+    unsteady = machine(Unsteady)
+    assert unsteady.keep() == 1
+    with pytest.raises(StateChanged, match=f"Unsteady.{name} is not deterministic: a second run differs in {what}"):
+        getattr(unsteady, name).submit()
+    assert unsteady.keep() == 2

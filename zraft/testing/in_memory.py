@@ -21,6 +21,7 @@ from zraft.machines.machine import Applied
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.answers import is_exception
 from zraft.machines.replicated.base import Replicated
+from zraft.machines.replicated.flat_warning import FlatWarning
 from zraft.machines.replicated.interface import Method, interface_of
 from zraft.machines.user import chunks
 from zraft.machines.user.tracebacks import locate_error
@@ -32,7 +33,7 @@ _NODE = "n1"
 
 
 class StateChanged(ZraftError, AssertionError):
-    """A query, or a command that has refused, has changed the state."""
+    """A query, or a command that has refused, has changed the state; or two runs of a command differ."""
 
 
 def machine[Machine: Replicated](kind: type[Machine]) -> Machine:
@@ -42,6 +43,8 @@ def machine[Machine: Replicated](kind: type[Machine]) -> Machine:
 
     * A query changes the state, or a command changes it and then refuses the call, for example with one of the class's
       `errors`. You get `zraft.testing.StateChanged`, and the change is undone.
+    * A command is not deterministic, as with ``time.time()`` or ``uuid4()``. Each command runs twice, and if the
+      answers or the states differ, you get `StateChanged` too.
     * The state cannot be saved in a snapshot, or a restart may change it. You get a `StorageError`, and the change is
       undone.
     * The class has a mistake that ``zraft status`` would warn about, such as a default of ``datetime.now()``, or a
@@ -102,6 +105,17 @@ class _Node:
                 self._warn()
 
     def _answer(self, method: Method, request: bytes) -> bytes:
+        """Carry out a call. A command runs a second time, as on another node."""
+        before = self._saved
+        try:
+            answer = self._answer_once(method, request)
+        except (InvalidRequest, StoreFull) as error:
+            self._require_repeatable(method, request, before, _outcome_of(error))
+            raise
+        self._require_repeatable(method, request, before, answer)
+        return answer
+
+    def _answer_once(self, method: Method, request: bytes) -> bytes:
         """Carry out a call. If the class has refused it, the state must be unchanged; otherwise `_restart` follows."""
         try:
             answer = self._call(method, request)
@@ -147,6 +161,25 @@ class _Node:
             fix = "check first, then change" if method.is_command else "let it only read, or make it a command"
             raise StateChanged(f"{method.function.__qualname__} {what} has changed {path}; {fix}")
 
+    def _require_repeatable(self, method: Method, request: bytes, before: list[bytes], outcome: bytes) -> None:
+        """Raise `StateChanged`, and undo a command, unless a second run on the snapshot `before` ends the same."""
+        if not method.is_command:
+            return
+        other = copy(self._adapter)
+        other.flat_warning = FlatWarning()
+        other.restore(before)
+        try:
+            second = other.apply(request, self._at)
+        except Exception as error:  # noqa: BLE001 - it is compared with that of the first run
+            second = _outcome_of(error)
+        if what := other.difference_from(self._adapter.state) or ("its answer" if second != outcome else ""):
+            self._saved = before
+            chunks.restore(self._name, self._adapter, before)
+            raise StateChanged(
+                f"{method.function.__qualname__} is not deterministic: a second run differs in {what};"
+                " pass such a value as an argument, or take it from self.at"
+            ) from None
+
     def _snapshot(self) -> list[bytes]:
         return list(chunks.chunks_of(self._name, self._adapter))
 
@@ -155,6 +188,12 @@ class _Node:
         if (text := self._adapter.flat_warning.text) and text != self._warned:
             self._warned = text
             warnings.warn(f"the machine {self._name} {text}", stacklevel=4)
+
+
+def _outcome_of(error: Exception) -> bytes:
+    """Return what stands for the answer of a command that has none. The text of an exception may differ by node."""
+    is_refusal = isinstance(error, InvalidRequest | StoreFull) and not isinstance(error, MachineFailed)
+    return b"refusal" if is_refusal else b"failure"
 
 
 class _Method(RemoteMethod):
