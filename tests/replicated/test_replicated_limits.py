@@ -71,7 +71,7 @@ class Pair(NamedTuple):
 )
 def test_limit_is_checked(hint, good, bad):
     node = holding(hint)
-    assert call(node, "echo", good) == good and not node.interface.unchecked_arguments
+    assert call(node, "echo", good) == good and not node.interface.methods["echo"].validators
     with pytest.raises(WrongArgument, match="wrong call of echo: .* - at `value"):
         call(node, "echo", bad)
 

@@ -2,10 +2,7 @@
 
 import errno
 import threading
-from typing import Annotated
 
-import msgspec
-import pydantic
 import pytest
 from loguru import logger
 from pydantic import SecretStr
@@ -52,25 +49,6 @@ def load(kind):
 def test_class_is_refused_at_the_load(kind, says):
     (mistake,) = raised(load, kind).mistakes
     assert "machines.own: " in mistake and says in mistake
-
-
-class Payment(pydantic.BaseModel):
-    amount: pydantic.PositiveInt
-
-
-class Till(zraft.Replicated):
-    @zraft.command
-    def pay(self, amount: pydantic.PositiveInt, notes: list[Annotated[str, pydantic.AfterValidator(str)]] | None):
-        pass
-
-    @zraft.command
-    def checked(self, a: Payment, b: Annotated[int, msgspec.Meta(gt=0)], c: Annotated[int, pydantic.Field(title="c")]):
-        pass
-
-
-def test_pydantic_validator_outside_a_model_is_a_warning():
-    _, (warning,) = load(Till)
-    assert "does not run all of pydantic's checks of pay(notes); move" in warning
 
 
 class Costly(Tags):

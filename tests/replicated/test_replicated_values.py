@@ -265,7 +265,11 @@ def test_record_under_any_arrives_as_a_dict_with_a_warning() -> None:
     assert restarted(node) == [{"task": "a"}] and "the Job in Holder.held" in node.flat_warning.text
     node.snapshot()
     assert not node.flat_warning.text, "the state has none any more"
-    assert call(node, "echo", Job("b")) == {"task": "b"} and "argument value of echo" in node.flat_warning.text
+    method = node.interface.methods["echo"]
+    of_old_client = decode_request(method.encode(({"task": ("b",)},), {}))
+    of_old_client.exact.flattened = ["value"]
+    assert method.read(node.apply(msgspec.msgpack.encode(of_old_client), AT)) == {"task": ("b",)}
+    assert "argument value of echo" in node.flat_warning.text
 
 
 def test_backstop_finds_what_the_writer_loses(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -118,7 +118,6 @@ def configured_machines(
             if name in taken:
                 raise Unfit("zraft has a state machine of that name itself; choose another")
             machines[name] = _create(path)
-            load_check.check_validators(name, machines[name], warn)
             load_check.check_defaults(name, machines[name], warn)
             if (spare := load_check.spare_of(machines[name])) is not None:
                 load_check.try_snapshot(name, spare, warn)

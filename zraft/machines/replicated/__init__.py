@@ -2,7 +2,8 @@
 
 1. `base`: what the user writes: `Replicated`, `command`, `query`. `calls` has their types.
 2. `reading` finds these in a class, and `checks` validates it. `type_info`, `annotations`, `family` and `models`
-   inspect its types. `limits` checks pydantic's limits on arguments, and `kept` finds the records that `Any` keeps.
+   inspect its types. `limits` checks pydantic's limits on arguments, and `validators` runs its validators.
+   `kept` finds the records that `Any` keeps.
    `deferred` deals with annotations and imports that Python evaluates late, and `real_time` with frozen clocks.
 3. `codec`: the *exact* codec, which round-trips a value or refuses it. The *legacy* codec of old logs and snapshots
    is in `zraft.machines.old_data`.

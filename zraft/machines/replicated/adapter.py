@@ -50,7 +50,7 @@ from zraft.machines.replicated.codec.sharing import long_texts, require_size, si
 from zraft.machines.replicated.codec.table import Refused, Rules, Table, encode
 from zraft.machines.replicated.codec.writer import Writer
 from zraft.machines.replicated.default_dicts import DefaultDicts, forget_read_keys
-from zraft.machines.replicated.flat_warning import DOUBTED, PLACES_MAX, FlatWarning, described
+from zraft.machines.replicated.flat_warning import DOUBTED, PLACES_MAX, UNVALIDATED, FlatWarning, described
 from zraft.machines.replicated.interface import (
     EXACT_CODEC,
     LEGACY_CODEC,
@@ -123,6 +123,8 @@ class Adapter:
         """The places where records were flattened to dicts."""
         self.doubt_warning = FlatWarning(DOUBTED)
         """The places with iterators, functions or caches, which a restart creates again."""
+        self.validator_warning = FlatWarning(UNVALIDATED)
+        """The calls whose client has not run the validators of their arguments."""
         self.refuses_doubts = False
         """Whether a snapshot fails, not just warns, for state that a restart recreates; for tests and the simulator."""
         self.has_read_time = False
@@ -202,10 +204,10 @@ class Adapter:
 
     def _call(self, method: Method, request: Request, codec: int) -> bytes:
         """Decode the arguments, call the method, and encode its result or declared exception in `codec`."""
-        if codec == LEGACY_CODEC or (codec == EXACT_CODEC and request.exact is None):
-            arguments = method.decode_legacy(request.arguments)
-        else:
-            arguments = self._exact_arguments(method, request)
+        is_plain = codec == LEGACY_CODEC or (codec == EXACT_CODEC and request.exact is None)
+        arguments = method.decode_legacy(request.arguments) if is_plain else self._exact_arguments(method, request)
+        if method.validators and not request.is_validated:
+            self.validator_warning.note_call(f"a call of {method.name}")
         if enabled := self._limits.get(method.name):
             method.check(arguments, enabled)
         try:

@@ -10,6 +10,7 @@ DOUBTED = (
     "holds {}, which a restart makes anew, so nodes may diverge; keep its state in a field, or use a plain property"
 )
 """The warning for iterators, functions and caches."""
+UNVALIDATED = "has taken {} without pydantic's validators, from a client before zraft 0.23; upgrade that client"
 
 
 class FlatWarning:

@@ -22,6 +22,7 @@ from msgspec import UNSET
 from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
+from zraft.machines import validation_errors
 from zraft.machines.old_data import legacy
 from zraft.machines.replicated import limits, models
 from zraft.machines.replicated.annotations import PLAIN, UNSTORABLE, Records, has_class, is_default, records_in
@@ -38,6 +39,7 @@ from zraft.machines.replicated.codec.table import Graph, Refused, Rules, Unreada
 from zraft.machines.replicated.names import argument_name, field_name, record_name, subclass_name, titles_of_namesakes
 from zraft.machines.replicated.reading import MARK, Mark, declared_in, marked_in, parameters_of, signature_annotations
 from zraft.machines.replicated.type_info import fits_msgspec, type_info
+from zraft.machines.replicated.validators import Validator
 from zraft.machines.schemas import EXACT, GRAPHS, URLS
 
 LEGACY_CODEC = 1
@@ -64,7 +66,7 @@ class Exact(msgspec.Struct, array_like=True, gc=False):
     names: list[str]
     table: Graph
     flattened: list[str]
-    """The arguments in which a record has become a dict, for the warning."""
+    """The arguments in which a record has become a dict, for the warning. Only clients before 0.23 send such a call."""
     doubts: list[str] = []
     """The arguments with an iterator or function that the node makes anew, for the warning."""
 
@@ -83,6 +85,8 @@ class Request(msgspec.Struct, array_like=True, gc=False):
     """Whether a watch repeats this query. Such a query does not advance the cluster time."""
     further_uses: tuple[str, ...] | None = None
     """The names of `Schema.extras` that the call uses. None from a client before zraft 0.12, which reads no graph."""
+    is_validated: bool = False
+    """Whether the client has run pydantic's validators on the arguments, which those before 0.23 do not."""
 
 
 decode_request = msgspec.msgpack.Decoder(Request).decode
@@ -132,7 +136,12 @@ class Method:
         readers = {each.name: limits.Reader(self.annotations[each.name], each.default) for each in parameters}
         self.limits = {name: each.members for name, each in readers.items() if each.members}
         """The limits of pydantic on the arguments, as this class has them."""
-        self.unchecked = [name for name, each in readers.items() if not each.is_complete]
+        self.validators = {
+            each.name: Validator(self.annotations[each.name], each.default)
+            for each in parameters
+            if not readers[each.name].is_complete
+        }
+        """For the arguments that need more than those limits."""
 
         # Which shortcuts `encode` may take.
         self._fits_msgspec = fits_msgspec(arguments)
@@ -142,9 +151,13 @@ class Method:
 
         Otherwise, under a wider annotation, an int would replay as an int.
         """
-        self._is_plain = self._fits_msgspec and all(
-            not each.is_any and each.scalars <= PLAIN and len(each.scalar_annotations) == len(each.names)
-            for each in self._shapes.values()
+        self._is_plain = (
+            self._fits_msgspec
+            and not self.validators
+            and all(
+                not each.is_any and each.scalars <= PLAIN and len(each.scalar_annotations) == len(each.names)
+                for each in self._shapes.values()
+            )
         )
         """Whether msgspec alone converts and keeps all arguments."""
 
@@ -177,16 +190,23 @@ class Method:
 
     def _encode_any(self, given: dict[str, Any]) -> bytes:
         """Return the request for arguments of any type: in plain MessagePack if that keeps them, else as `Exact`."""
+        if self.validators:
+            given = self._validated(given)
+        mark = (True,) if self.validators else ()  # `Request.is_validated`, which other calls need not carry.
         converter = Converter()
         values = self._converted(given, converter)
         if converter.is_simple and self._fits_msgspec and (data := _legacy_bytes(values)) is not None:
             uses, further = self._uses(values, converter.records)
-            return encode((self.name, data, uses, EXACT_CODEC, None, False, further))
+            return encode((self.name, data, uses, EXACT_CODEC, None, False, further, *mark))
         try:
             roots = [(name, value, self._shapes[name]) for name, value in values.items()]
             table, writer = checked.write(roots, takes_sets=not self.is_command, rules=_ARGUMENT_RULES)
         except Refused as error:
             raise self._wrong(str(error)) from None
+        for path, kind in writer.flattened.items():
+            raise self._wrong(
+                f"the {kind.__name__} in {path} would become a dict; name its class in the annotation, or pass a dict"
+            )
         for (name, value), columns in zip(values.items(), table.values, strict=True):
             if (len(columns) > NESTING_MAX or isinstance(table, Graph)) and size_of(value).nesting > NESTING_MAX:
                 raise self._wrong(
@@ -195,14 +215,31 @@ class Method:
         uses, further = self._uses(values, writer.records)
         # The paths of iterators and functions, which may not come back the same.
         doubts = [path for path, what in writer.doubts.items() if what != CACHE] if writer.doubts else []
-        exact = list(values), table, _arguments_of(writer.flattened), _arguments_of(doubts)  # The fields of `Exact`.
+        exact = list(values), table, (), _arguments_of(doubts)  # The fields of `Exact`.
         if writer.has_urls:
             needed_codec = URLS
         elif writer.needs_current or not self._fits_msgspec:
             needed_codec = GRAPHS
         else:
             needed_codec = EXACT
-        return encode((self.name, {}, [needed_codec, *uses], EXACT_CODEC, exact, False, further))
+        return encode((self.name, {}, [needed_codec, *uses], EXACT_CODEC, exact, False, further, *mark))
+
+    def _validated(self, given: dict[str, Any]) -> dict[str, Any]:
+        """Return the arguments as pydantic's validators leave them; raises `WrongArgument`."""
+        for name, validator in self.validators.items():
+            if (value := given[name]) is UNSET:
+                continue
+            try:
+                if not validator.takes_any_input:
+                    value = Converter().convert(value, self._shapes[name], name)
+                given[name] = validator.validated(value)
+            except Misfit as error:
+                raise self._wrong(str(error)) from error.__cause__
+            except ValueError as error:  # The whole text of pydantic's error would show the value.
+                is_invalid = validation_errors.is_validation_error(type(error))
+                why = validation_errors.arguments_of(error)[1][0][2] if is_invalid else error
+                raise self._wrong(f"{why} - at `{name}`") from None
+        return given
 
     def _converted(self, given: dict[str, Any], converter: Converter) -> dict[str, Any]:
         """Return the given arguments, converted to their annotated types; raises `WrongArgument`."""
@@ -382,11 +419,6 @@ class Interface:
     def commands(self) -> Iterable[Method]:
         """The methods that change the state."""
         return [each for each in self.methods.values() if each.is_command]
-
-    @property
-    def unchecked_arguments(self) -> list[str]:
-        """The arguments with validators of pydantic that do not run, each as ``method(argument)``."""
-        return [f"{method.name}({name})" for method in self.methods.values() for name in method.unchecked]
 
 
 @functools.cache

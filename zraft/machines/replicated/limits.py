@@ -4,7 +4,8 @@ The limits are read from the annotations as plain data, which a schema carries a
 the limits in the enabled schema, and not against those of its own class. So a replay refuses exactly the calls that
 were refused the first time, even if the class has other limits by then.
 
-Only limits are checked. No value is changed, and no validator runs, since it could use a clock or a file.
+Only limits are checked. No value is changed, and no validator runs, since it could use a clock or a file. The client
+runs those; see `validators`.
 """
 
 import datetime
@@ -106,7 +107,7 @@ class Reader:
             return Member(_name_of(kind), [], text, self._limited(_item_annotations(kind, arguments)))
         if kind not in self._parts:
             self._parts[kind] = None
-            self._parts[kind] = self._limited(_field_annotations(kind))
+            self._parts[kind] = self._limited(field_annotations(kind))
         self._is_recursive |= self._parts[kind] is None
         return Member(_name_of(kind), [], text, self._parts[kind] or {}, is_record)
 
@@ -146,7 +147,7 @@ def _name_of(kind: type) -> str:
     return "list" if kind.__module__ == "collections.abc" else kind.__name__
 
 
-def _field_annotations(kind: type) -> dict[str, Any]:
+def field_annotations(kind: type) -> dict[str, Any]:
     """Return the annotations of a record, NamedTuple or TypedDict, by their keys in `Member.parts`."""
     if models.validates(kind):  # A model checks itself.
         return {}

@@ -31,15 +31,6 @@ def check_methods(path: str, machine: object) -> None:
             )
 
 
-def check_validators(name: str, machine: StateMachine, warn: Callable[[str], None]) -> None:
-    """Warn of arguments with validators of pydantic, which do not run. A refusal would stop existing clusters."""
-    if is_adapter(machine) and (arguments := machine.interface.unchecked_arguments):
-        warn(
-            f"the state machine {name} does not run all of pydantic's checks of {', '.join(arguments)};"
-            " move each argument into a pydantic model"
-        )
-
-
 def check_defaults(name: str, machine: StateMachine, warn: Callable[[str], None]) -> None:
     """Warn of defaults that vary. Only a leader refuses one, since only it knows what the cluster's data has."""
     if not is_adapter(machine):

@@ -262,7 +262,9 @@ class OwnMachines:
     def warnings(self) -> list[str]:
         """Return which classes hold values that do not come back the same, or have defaults that vary."""
         texts = [
-            (name, each.text) for name, own in self.classes.items() for each in (own.flat_warning, own.doubt_warning)
+            (name, each.text)
+            for name, own in self.classes.items()
+            for each in (own.flat_warning, own.doubt_warning, own.validator_warning)
         ]
         texts += [(name, text) for name, own in self.classes.items() for text in own.offer.warnings]
         return [one_line(f"the state machine {name} {text}") for name, text in texts if text]
