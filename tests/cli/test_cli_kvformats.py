@@ -2,6 +2,7 @@
 
 import io
 import json
+import re
 
 import pytest
 from hypothesis import given
@@ -85,7 +86,12 @@ def test_file_that_is_cut_off_anywhere_is_refused(text: str, encoding: str) -> N
         (f"{{{HEADER}}}", None, {}),
         ('{"kvs": [{"key": "YQ==", "value": "MQ=="}, {"key": "ZQ=="}]}', None, {b"a": b"1", b"e": b""}),
         (KEYS_ONLY, Format.ETCD, {b"a": b""}),
-        ('[{"key": "YQ==", "value": "MQ=="}]', None, {b"YQ==": b"MQ=="}),
+        ('[{"key": "YQ==", "value": "MQ=="}]', Format.ZRAFT, {b"YQ==": b"MQ=="}),
+        ('[{"key": "a", "value": "blue"}, {"key": "b", "value": "red"}]', None, {b"a": b"blue", b"b": b"red"}),
+        ('[{"key": "a", "value": ""}]', None, {b"a": b""}),
+        ('[{"key": "a", "value": "MQ=="}, {"key": "b", "flags": 0, "value": "Mg=="}]', None, {b"a": b"1", b"b": b"2"}),
+        ('[{"key": "a", "value": "MTIz\\nNA==\\n"}]', Format.CONSUL, {b"a": b"1234"}),
+        ('{"header": {}, "kvs": [{"key": "YQ==", "version": "1", "value": "MQ=="}], "count": "1"}', None, {b"a": b"1"}),
         ('[{"key": "YQ==", "value": "MQ=="}]', Format.ETCD, {b"a": b"1"}),
         ('[{"key": "YQ==", "value": "MQ=="}]', Format.CONSUL, {b"YQ==": b"1"}),
         ('[{"key": "a/", "flags": 0, "value": null}]', None, {b"a/": b""}),
@@ -115,12 +121,17 @@ def test_rare_file(text: str, named: Format | None, values: dict[bytes, bytes]) 
         ('[{"key": "a", "value": "\\ud800"}]', "surrogate|cut off"),
         ('[{"key": "a", "value": null}]', "entry 1, key a: it needs either value or value_base64"),
         ('[{"key": "a", "value": "", "value_base64": ""}]', "either value or value_base64"),
-        ('[{"Key": "a", "Value": "MQ=="}]', "either key or key_base64"),
+        ('[{"value": "1"}]', "either key or key_base64"),
+        ('[{"Key": "a", "key": "b", "Value": "MQ=="}]', "both Key and key"),
+        ('[{"key": "a", "value": "1", "ttl": 5}]', "entry 1: it has the unknown field 'ttl'"),
+        ('[{"Key": "a", "Value": "MQ==", "TTL": 5}]', "unknown field 'TTL'"),
+        ('{"kvs": [{"key": "YQ==", "value": "MQ==", "ttl": 5}]}', "unknown field 'ttl'"),
+        ('{"kvs": [], "ttl": 5}', "unknown field `ttl`"),
         ('[{"flags": 0, "value": ""}]', "it has no key"),
         ('[{"key": "", "value": ""}]', "the key is empty"),
         ('[{"key": "a", "flags": 0, "value": "M Q=="}]', "its value is not base64"),
         ('[{"key": "a", "value": "1"}, {"key": "a", "value": "2"}]', "entry 2, key a: an earlier entry"),
-        ('[{"key": "a", "value": "1"}, {"key": "b", "flags": 0, "value": "MQ=="}]', "entry 2, key b: it has flags"),
+        ('[{"key": "a", "value_base64": ""}, {"key": "b", "flags": 0, "value": ""}]', "entry 2: it has flags"),
         ('[{"key": "a", "flags": 0, "value": ""}, {"key": "b", "value_base64": "MQ=="}]', "it has value_base64"),
     ],
     ids=lambda each: ascii(each[:30]),
@@ -128,6 +139,41 @@ def test_rare_file(text: str, named: Format | None, values: dict[bytes, bytes]) 
 def test_wrong_file_is_refused_with_the_cause(text: str | bytes, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         read(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "others"),
+    [
+        ('[{"key": "a", "value": "NTQzMg=="}]', ["consul"]),
+        ('[{"key": "a", "flags": null, "value": "NTQzMg=="}]', ["consul"]),
+        (
+            '[{"key": "a/", "value": null}, {"key": "a/b", "value": "NTQz\\nMg=="}, {"key": "c", "value": ""}]',
+            ["consul"],
+        ),
+        ('[{"key": "YQ==", "value": "MQ=="}]', ["consul", "etcd"]),
+        (json.dumps(json.loads(ETCD)["kvs"]), ["etcd"]),
+    ],
+)
+def test_file_that_fits_several_formats_needs_one_named(text: str, others: list[str]) -> None:
+    with pytest.raises(ConfigError) as refused:
+        read(text)
+    assert re.findall(r"--format (\w+)", str(refused.value)) == ["zraft", *others]
+    assert all(read(text, Format(each)).values for each in others)
+
+
+@pytest.mark.parametrize("named", [None, Format.ZRAFT])
+def test_export_is_recognised_although_all_looks_like_base64(named: Format | None) -> None:
+    assert read("".join(formats.exported([KeyValue(b"port", b"5432", 2, 2, 1)])), named).values == {b"port": b"5432"}
+
+
+@pytest.mark.parametrize("named", [None, Format.CONSUL])
+def test_dump_of_consuls_api_has_sessions_as_leases(named: Format | None) -> None:
+    indexes = {"LockIndex": 0, "CreateIndex": 5, "ModifyIndex": 6}
+    dump = [
+        {"Key": "a", "Flags": 7, "Value": "MQ==", "Session": "", **indexes},
+        {"Key": "held", "Flags": 0, "Value": None, "Session": "ea52849e-d1c6-a81e-89b0-efd94f33d78a", **indexes},
+    ]
+    assert read(json.dumps(dump), named) == Contents(Format.CONSUL, {b"a": b"1", b"held": b""}, {b"held"}, 1)
 
 
 def test_export_has_the_time_left_and_never_less_than_none() -> None:

@@ -19,9 +19,14 @@ class Fenced(ZraftError):
     def __init__(self, name: str, token: int, highest: int) -> None:
         super().__init__(
             f"{one_line(name)}: token {token} is out of date, {highest} is the highest shown; nothing was run, because "
-            "another process has taken over"
+            f"another process has taken over, or the key {PREFIX}{one_line(name)} was imported from another cluster"
         )
         self.highest = highest
+
+
+def is_fence(key: bytes, value: bytes) -> bool:
+    """Return whether an entry has the highest token of some name."""
+    return key.startswith(PREFIX.encode()) and value.isdigit()
 
 
 def show_token(client: Client, name: str, token: int) -> None:

@@ -248,9 +248,10 @@ def import_file(
     file: Annotated[str, typer.Argument(metavar="FILE", help="- is standard input.")],
     *,
     named: Annotated[
-        Format | None, typer.Option("--format", metavar="FORMAT", help="zraft, etcd or consul; default: as it looks.")
+        Format | None, typer.Option("--format", metavar="FORMAT", help="zraft, etcd or consul; needed if several fit.")
     ] = None,
     leased: Annotated[bool, typer.Option("--leased", help="Also keys with a lease; they stay for good.")] = False,
+    fences: Annotated[bool, typer.Option("--fences", help="Also the tokens of zraft fence.")] = False,
     ttl_keys: Annotated[
         TtlKeys | None,
         typer.Option("--ttl-keys", metavar="keep|skip", help="Import keys with a TTL, or leave them out."),
@@ -261,9 +262,9 @@ def import_file(
 ) -> None:
     """Write all keys and values of FILE.
 
-    FILE is the output of zraft kv export, zraft kv list --json, etcdctl get -w json or consul kv export. All of it is
-    checked before anything is written. Its keys are overwritten, and other keys stay. Progress goes to standard error,
-    and --timeout is for each request.
+    FILE is the output of zraft kv export, zraft kv list --json, etcdctl get -w json, consul kv export or Consul's
+    GET /v1/kv/?recurse. All of it is checked before anything is written, and an unknown field is refused. Its keys are
+    overwritten, and other keys stay. Progress goes to standard error, and --timeout is for each request.
 
     A key with a TTL gets the time that it had left at the export. If FILE lacks that time, give --ttl-keys. With keep,
     such a key stays for good.
@@ -274,7 +275,7 @@ def import_file(
     store is full.
     """
     with _client(config_file, timeout, None) as client:
-        done = transfer.import_file(client, file, named, with_leased=leased, ttl_keys=ttl_keys)
+        done = transfer.import_file(client, file, named, with_leased=leased, with_fences=fences, ttl_keys=ttl_keys)
     text = f"imported {transfer.keys_text(done.imported)} (format: {done.format})"
     print(json.dumps(done._asdict()) if as_json else text)
 
@@ -339,7 +340,8 @@ def watch(
 
     With CMD, run that for each change instead, one after the other. It gets the value on its standard input, and
     ZRAFT_CHANGE, ZRAFT_KEY and ZRAFT_REVISION. A failed run is retried after 1 to 30 s, until it succeeds or its key
-    changes again. Later changes do not wait for that.
+    changes again. Later changes do not wait for that. A failed start is retried too, unless CMD was wrong from the
+    beginning.
 
     No change is left out, and only a retry repeats one, also if nodes fail.
     """

@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import named_files
+from zraft.admin.fencing import is_fence
 from zraft.cli.common import streams
 from zraft.cli.kv import formats
 from zraft.cli.kv.formats import Contents, Format, TtlKeys
@@ -28,7 +29,7 @@ from zraft.errors import (
     Unavailable,
     ZraftError,
 )
-from zraft.machines.kv.commands import OPERATIONS_MAX, KeyValue, Range
+from zraft.machines.kv.commands import OPERATIONS_MAX, KeyValue, Range, printable
 from zraft.machines.kv.keyspace import size_of_entry
 
 PAGE_KEYS = 256
@@ -149,7 +150,13 @@ def export(client: Client, prefix: bytes, revision: int | None) -> None:
 
 
 def import_file(
-    client: Client, path: str, named: Format | None, *, with_leased: bool, ttl_keys: TtlKeys | None = None
+    client: Client,
+    path: str,
+    named: Format | None,
+    *,
+    with_leased: bool,
+    with_fences: bool = False,
+    ttl_keys: TtlKeys | None = None,
 ) -> Imported:
     """Check the whole file, and then write its keys; ``-`` is standard input."""
     limits = client.limits
@@ -157,7 +164,9 @@ def import_file(
     contents = _read(path, limits, named)
     leased = set() if with_leased else contents.leased
     attempts = set(filter(is_attempt_key, contents.values))  # Files of other commands than the export have them.
-    ttls_ms = {key: ttl_ms for key, ttl_ms in contents.ttls_ms.items() if key not in leased and key not in attempts}
+    fences = set() if with_fences else _fences(contents)
+    unwanted = leased | attempts | fences
+    ttls_ms = {key: ttl_ms for key, ttl_ms in contents.ttls_ms.items() if key not in unwanted}
     unknown = sum(ttl_ms is None and key not in contents.leased for key, ttl_ms in ttls_ms.items())
     if unknown and ttl_keys is None:
         raise ConfigError(
@@ -165,7 +174,7 @@ def import_file(
             " or add --ttl-keys keep to store such keys for good, or --ttl-keys skip to leave them out"
         )
     skipped = {key for key, ttl_ms in ttls_ms.items() if ttl_keys is TtlKeys.SKIP or ttl_ms == 0}
-    left_out = leased | attempts | skipped
+    left_out = unwanted | skipped
     writes = [
         _Write(key, value, ttls_ms.get(key) or 0) for key, value in contents.values.items() if key not in left_out
     ]
@@ -180,6 +189,11 @@ def import_file(
         streams.say(f"note: left out {keys_text(len(leased))} with a lease; --leased imports them, to stay for good")
     if attempts:
         streams.say(f"note: left out {keys_text(len(attempts))} with the last attempt of a once")
+    if fences:
+        streams.say(
+            f"note: left out {keys_text(len(fences))} of zraft fence, such as {printable(min(fences))}, since tokens"
+            " start over in another cluster; --fences imports them"
+        )
     if skipped:
         which = "with a TTL" if ttl_keys is TtlKeys.SKIP else "whose TTL had ended"
         streams.say(f"note: left out {keys_text(len(skipped))} {which}")
@@ -200,6 +214,13 @@ def _read(argument: str, limits: Limits, named: Format | None) -> Contents:
     except ConfigError as error:
         why = str(error)
     raise ConfigError(f"{named_files.input_name(path)}: nothing was imported: {why}")
+
+
+def _fences(contents: Contents) -> set[bytes]:
+    """Return the keys with the tokens of ``zraft fence``. In the files of other stores, such keys are the user's."""
+    if contents.format is not Format.ZRAFT:
+        return set()
+    return {key for key, value in contents.values.items() if is_fence(key, value)}
 
 
 def _write(client: Client, writes: list[_Write]) -> None:
