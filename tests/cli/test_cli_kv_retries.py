@@ -1,11 +1,15 @@
 """When `zraft kv watch` runs its command, in virtual time."""
 
+import errno
+import os
 import signal
 from unittest.mock import MagicMock
 
 import pytest
 
+from tests.support.executables import write_script
 from zraft.cli.kv import follow
+from zraft.errors import ConfigError
 from zraft.hooks.running.command_runner import Result
 from zraft.machines.kv.commands import Change, KeyValue
 
@@ -84,3 +88,48 @@ def test_failure_is_reported_and_signals_are_restored(runs, capsys) -> None:
     finally:
         signal.signal(signal.SIGTERM, before)
     assert capsys.readouterr().err == "zraft: cmd for revision 1: exit code 3; retry in 1 s\n"
+
+
+def failed(number: int) -> Result:
+    return Result("failed", 126, os.strerror(number))
+
+
+@pytest.fixture
+def starts(monkeypatch: pytest.MonkeyPatch):
+    """Give a function that watches one change, and checks that it takes all these results. An error is the runner's."""
+
+    def play(program: str, *results: Result | OSError) -> None:
+        story = Story([(0, "a", 0)], 0)
+        runner = MagicMock(
+            side_effect=[
+                each if isinstance(each, OSError) else MagicMock(is_ready=False, wait=MagicMock(return_value=each))
+                for each in results
+            ]
+        )
+        monkeypatch.setattr(follow, "Runner", runner)
+        monkeypatch.setattr(follow, "now_ms", lambda: story.now_s * 1_000)
+        follow.run_for_each(story, [program])
+        assert runner.call_count == len(results)
+
+    return play
+
+
+def test_start_is_retried_after_a_transient_error(starts, capsys) -> None:
+    starts("./new", failed(errno.ETXTBSY), OSError(errno.EAGAIN, os.strerror(errno.EAGAIN)), Result("exit"))
+    assert "cannot be run: Text file busy; retry in 1 s" in capsys.readouterr().err
+
+
+def test_any_start_is_retried_once_the_command_has_run(starts) -> None:
+    starts("./new", Result("exit", 1), failed(errno.ENOENT), failed(errno.EACCES), Result("exit"))
+
+
+def test_first_start_is_retried_if_the_command_was_there_at_the_beginning(starts, tmp_path) -> None:
+    starts(str(write_script(tmp_path / "script", "true")), failed(errno.ENOENT), Result("exit"))
+
+
+def test_command_that_never_could_run_ends_the_watch(starts, tmp_path) -> None:
+    (script := tmp_path / "script").write_text("#!/no/such/shell\n")
+    script.chmod(0o700)
+    for program in ("./missing", str(script)):
+        with pytest.raises(ConfigError, match="cannot be run: No such file"):
+            starts(program, failed(errno.ETXTBSY), failed(errno.ENOENT))

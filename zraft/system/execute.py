@@ -13,6 +13,8 @@ NOT_FOUND = 127
 """The exit code for a program that does not exist, as in a shell."""
 NOT_RUNNABLE = 126
 """The exit code for a program that exists but cannot be started, as in a shell."""
+TRANSIENT_ERRORS = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ETXTBSY)
+"""The transient errors of execve(2). ETXTBSY means that the program is being written."""
 SHELL = "/bin/sh"
 _MISSING = (errno.ENOENT, errno.ENOTDIR)
 

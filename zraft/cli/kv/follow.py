@@ -5,6 +5,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
+from shutil import which
 from typing import Any, NamedTuple
 
 from zraft.cli.common.watch_command import RETRY_LOWER_MS, RETRY_UPPER_MS, now_ms
@@ -12,6 +13,8 @@ from zraft.client.watches import Watch
 from zraft.errors import ConfigError
 from zraft.hooks.running.command_runner import Result, Runner
 from zraft.machines.kv.commands import Change, printable, printable_word
+from zraft.system.execute import NOT_RUNNABLE
+lazy from zraft.job.checking.start_check import start_error
 
 
 class _Failure(NamedTuple):
@@ -37,7 +40,12 @@ def print_each(watch: Watch, shown: Callable[[Change], dict[str, Any]] | None) -
 
 
 def run_for_each(watch: Watch, command: Sequence[str], *, puts: bool = True, deletes: bool = True) -> None:
-    """Run the command for each change of the wanted kinds, one run at a time, and retry the runs that fail."""
+    """Run the command for each change of the wanted kinds, one run at a time, and retry the runs that fail.
+
+    Raise `ConfigError` if the command is wrong: it cannot be run, and never could since the watch began. Otherwise it
+    may be missing only for a moment, as during a deployment.
+    """
+    was_runnable = _is_runnable(command[0])
     failures: dict[bytes, _Failure] = {}
     runner = None
     with ExitStack() as stack:
@@ -46,12 +54,18 @@ def run_for_each(watch: Watch, command: Sequence[str], *, puts: bool = True, del
             if not (deletes if change.removed else puts):
                 continue
             # One runner, with its guard process, serves many runs. It is replaced when it cannot take another.
-            if runner is None or not runner.is_ready:
-                stack.close()
-                runner = stack.enter_context(closing(_runner(command)))
-            result = _run(runner, change)
-            if result.how == "failed":  # The command could not be started at all.
+            try:
+                if runner is None or not runner.is_ready:
+                    stack.close()
+                    runner = None
+                    runner = stack.enter_context(closing(Runner(command, has_input=False)))
+            except OSError as error:
+                result = Result("failed", NOT_RUNNABLE, error.strerror or str(error))
+            else:
+                result = _run(runner, change)
+            if result.is_unrunnable and not was_runnable:
                 raise ConfigError(f"{command[0]}: {result.failure}")
+            was_runnable = was_runnable or result.how != "failed"
             if result.failure:
                 pause_ms = RETRY_LOWER_MS
                 if earlier is not None and earlier.change is change:
@@ -103,11 +117,9 @@ def _changes_and_retries(watch: Watch, failures: dict[bytes, _Failure]) -> Itera
             yield failure.change
 
 
-def _runner(command: Sequence[str]) -> Runner:
-    try:
-        return Runner(command, has_input=False)
-    except OSError as error:
-        raise ConfigError(f"{command[0]}: cannot be run: {error.strerror}") from error
+def _is_runnable(program: str) -> bool:
+    path = which(program)
+    return path is not None and start_error(path, through_shell=True) is None
 
 
 def _run(runner: Runner, change: Change) -> Result:

@@ -17,13 +17,11 @@ from typing import Any, NamedTuple, NoReturn
 
 from zraft.hooks.guard.protocol import HOLDER_CHANNEL
 from zraft.system import family, links
-from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE, become_user
+from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE, TRANSIENT_ERRORS, become_user
 from zraft.system.parent import die_with_parent
 
 NOT_NOW = 75
 """The exit code for a hook that could not be started because of a transient error."""
-_TRANSIENT_ERRORS = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ETXTBSY)
-"""The transient errors of execve(2). ETXTBSY means that the hook is being written."""
 KEEPER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "keeper.py")
 LOCK_FD = 3
 """Descriptor of the guard's locked file in a keeper. The lock is held until both have exited."""
@@ -165,7 +163,7 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
     except OSError as error:
         missing = error.errno in (errno.ENOENT, errno.ENOTDIR)
         code = NOT_FOUND if missing and what == order["argv"][0] else NOT_RUNNABLE
-        code = NOT_NOW if error.errno in _TRANSIENT_ERRORS else code
+        code = NOT_NOW if error.errno in TRANSIENT_ERRORS else code
         hint = " (it, or the interpreter in its first line)" if code == NOT_FOUND else ""
         os.write(failure, f"{code} {what}: {error.strerror}{hint}".encode("utf-8", "replace"))
     except (ValueError, OverflowError) as error:

@@ -18,7 +18,7 @@ from zraft.hooks.guard.command import READY, WAITING
 from zraft.signals import name_of
 from zraft.system import family
 from zraft.system.clock import boot_ms
-from zraft.system.execute import inherited_descriptors, inherited_environment
+from zraft.system.execute import TRANSIENT_ERRORS, inherited_descriptors, inherited_environment
 from zraft.system.signal_queue import SignalQueue
 from zraft.system.terminal import take_foreground
 
@@ -53,6 +53,11 @@ class Result(NamedTuple):
         if self.how == "signal":
             return f"ended by {name_of(self.number)}"
         return f"cannot be run: {self.reason}" if self.how == "failed" else "its guard was killed"
+
+    @property
+    def is_unrunnable(self) -> bool:
+        """Whether the command could not be started, for a reason that does not pass by itself."""
+        return self.how == "failed" and self.reason not in map(os.strerror, TRANSIENT_ERRORS)
 
 
 class Runner:
