@@ -32,7 +32,7 @@ class Process:
         cwd: Path | None = None,
         **variables: str,
     ) -> None:
-        # COLUMNS and LINES would override the size of the terminal.
+        # COLUMNS and LINES would change the output to a pipe.
         kept = {key: value for key, value in clean_environment().items() if key not in ("COLUMNS", "LINES")}
         environment = kept | {"TERM": "xterm"} | variables
         words = [*ZRAFT, command, *arguments]

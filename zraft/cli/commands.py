@@ -9,6 +9,7 @@ from zraft import __version__
 from zraft.cli.common import aliases, mistakes, usage
 from zraft.cli.common.options import directory_option
 from zraft.cli.common.requirements import check_libzmq
+from zraft.cli.common.streams import terminal_size
 
 SECTIONS = {
     "Main commands": {
@@ -161,7 +162,7 @@ def run(arguments: list[str]) -> int:
     """
     arguments = _with_port(aliases.expanded(arguments))
     try:
-        result = app(arguments, prog_name="zraft", standalone_mode=False)
+        result = app(arguments, prog_name="zraft", standalone_mode=False, terminal_width=_help_width())
     except usage.CommandLineError as error:
         raise mistakes.usage_error(error, arguments) from error
     except typer.Abort:
@@ -186,3 +187,8 @@ def _with_port(arguments: list[str]) -> list[str]:
     if has_port:
         return arguments
     return [*arguments[:value_at], HTTP_PORT, *arguments[value_at:]]
+
+
+def _help_width() -> int:
+    """Return the width of a help within typer's own bounds. Typer itself would prefer ``COLUMNS`` to the terminal."""
+    return max(min(terminal_size().columns, 80) - 2, 50)

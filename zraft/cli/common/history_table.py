@@ -5,13 +5,13 @@ heading above its rows, and a cell that is too long moves to a line below its ro
 """
 
 import os
-import shutil
 import sys
 import textwrap
 from bisect import bisect_right
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from zraft.cli.common.streams import terminal_size
 from zraft.cli.common.terminal import CELL_MAX, Line, grid, paint
 from zraft.cli.common.width import width_of
 from zraft.text import one_line, wants_colour
@@ -61,7 +61,7 @@ def print_history(columns: Columns, lines: Sequence[Line]) -> None:
     """Print a table to standard output."""
     if sys.stdout.isatty():
         colour = wants_colour(sys.stdout.fileno(), os.environ)
-        print("\n".join(fitted(columns, lines, shutil.get_terminal_size().columns, colour=colour)))
+        print("\n".join(fitted(columns, lines, terminal_size().columns, colour=colour)))
     else:
         print("\n".join(grid(columns.headers, lines, cuts_cells=False)))
 

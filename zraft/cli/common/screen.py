@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import signal
 import sys
 import termios
@@ -10,6 +9,8 @@ import tty
 from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Self
+
+from zraft.cli.common.streams import terminal_size
 
 _ENTER = "\x1b[?1049h\x1b[?25l\x1b[?7l"
 """Switches to the alternate screen, hides the cursor, and turns line wrapping off."""
@@ -96,7 +97,7 @@ class Screen:
     @property
     def size(self) -> os.terminal_size:
         """Columns and lines that the terminal has now."""
-        return shutil.get_terminal_size()
+        return terminal_size()
 
     def draw(self, frame: Sequence[str]) -> None:
         """Replace what is shown by the lines of `frame`: at least one, and no more or longer ones than fit.

@@ -7,6 +7,7 @@ import io
 import os
 import re
 import select
+import shutil
 import sys
 from contextlib import suppress
 from typing import TextIO
@@ -80,6 +81,19 @@ def print_note(text: str) -> None:
 def print_wrapped(line: str) -> None:
     """Print a line of prose to standard output; on a terminal, wrapped at words."""
     print(_wrapped(line, sys.stdout), flush=True)
+
+
+def terminal_size() -> os.terminal_size:
+    """Return the size of the terminal at standard output.
+
+    ``COLUMNS`` and ``LINES`` do not follow a resize, so they count only for a pipe, or a terminal without a size.
+    """
+    fallback = shutil.get_terminal_size()
+    try:
+        size = os.get_terminal_size(1)
+    except OSError:
+        return fallback
+    return os.terminal_size((size.columns or fallback.columns, size.lines or fallback.lines))
 
 
 def _message(text: str) -> str:
