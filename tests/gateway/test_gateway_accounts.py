@@ -93,6 +93,23 @@ def test_own_account_is_trusted(lookup, listen, host):
         assert refusal_of(listener, transport_of(server)) == ""
 
 
+@needs_linux
+@pytest.mark.parametrize("uid", [None, pytest.param(OTHER, marks=needs_root)])
+@pytest.mark.parametrize(("listen", "host"), [("127.0.0.1", "127.0.0.1"), ("::1", "::1"), ("::", "127.0.0.1")])
+def test_socket_that_is_bound_to_an_interface_has_its_account(listen, host, uid):
+    with connection(listen, host, uid) as (listener, client, server), closing(Kernel(listener)) as kernel:
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
+        assert kernel.account_of(server.getpeername(), server.getsockname()) == (uid or os.geteuid())
+
+
+@needs_linux
+def test_same_addresses_of_two_accounts_on_two_interfaces_have_no_account(monkeypatch):
+    monkeypatch.setattr(socket, "if_nameindex", lambda: [(1, "lo"), (2, "red")])
+    monkeypatch.setattr(Kernel, "_owner", lambda _, __, ___, interface: {1: 0, 2: OTHER}.get(interface))
+    with connection() as (listener, _, server), closing(Kernel(listener)) as kernel:
+        assert kernel.account_of(server.getpeername(), server.getsockname()) is None
+
+
 def test_closed_socket_has_no_account(lookup):
     with connection() as (listener, client, server):
         client.close()

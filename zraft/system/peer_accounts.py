@@ -41,26 +41,44 @@ class Kernel:
         self._netlink.setblocking(False)  # The kernel has answered when `send` returns.
         own = listener.getsockname()
         try:
-            self._find(own, (own[0], 0))
+            self._find(own, (own[0], 0), _scope(own))
         except OSError:
             self.close()
             raise
 
     def account_of(self, client: Address, server: Address) -> int | None:
         """Return the uid of a connection's client; None if it is unknown."""
-        try:
-            state, uid, inode = self._find(client, server)
-        except OSError:
-            return None
-        # For a client on another host, the kernel may return a listener of this host that has the client's port.
-        # A socket that was closed has no inode, and is reported as root's.
-        return uid if state in _CONNECTED and inode and uid != unmapped_uid() else None
+        uid = self._owner(client, server, _scope(client))
+        if uid is None:
+            uid = self._owner_on_any_interface(client, server)
+        return None if uid == unmapped_uid() else uid
 
     def close(self) -> None:
         """Close the socket to the kernel."""
         self._netlink.close()
 
-    def _find(self, own: Address, peer: Address) -> tuple[int, int, int]:
+    def _owner_on_any_interface(self, client: Address, server: Address) -> int | None:
+        """Return the uid of a socket that is bound to an interface, which the kernel finds only on that interface.
+
+        Sockets on several interfaces can have the same addresses. Return None if their accounts differ.
+        """
+        try:
+            interfaces = socket.if_nameindex()
+        except OSError:
+            return None
+        owners = {self._owner(client, server, index) for index, _ in interfaces} - {None}
+        return owners.pop() if len(owners) == 1 else None
+
+    def _owner(self, client: Address, server: Address, interface: int) -> int | None:
+        try:
+            state, uid, inode = self._find(client, server, interface)
+        except OSError:
+            return None
+        # For a client on another host, the kernel may return a listener of this host that has the client's port.
+        # A socket that was closed has no inode, and is reported as root's.
+        return uid if state in _CONNECTED and inode else None
+
+    def _find(self, own: Address, peer: Address, interface: int) -> tuple[int, int, int]:
         """Return the state, the uid and the inode of the socket with these addresses; raise OSError without one."""
         family = socket.AF_INET6 if ":" in own[0] else socket.AF_INET
         request = _REQUEST.pack(
@@ -73,7 +91,7 @@ class Kernel:
             socket.htons(peer[1]),
             socket.inet_pton(family, own[0].partition("%")[0]),
             socket.inet_pton(family, peer[0].partition("%")[0]),
-            own[3] if family == socket.AF_INET6 else 0,  # The interface of a link-local address.
+            interface,
             _NO_COOKIE,
         )
         self._netlink.send(request)
@@ -108,6 +126,11 @@ class Listing:
         """Return the uid of a connection's client; None if it is unknown, or several accounts share the socket."""
         uid, *others = self._holders.get(f"{_name(client)}->{_name(server)}", [None])
         return None if others or uid == unmapped_uid() else uid
+
+
+def _scope(address: Address) -> int:
+    """Return the interface of a link-local address; 0 for any other."""
+    return int(address[3]) if ":" in address[0] else 0
 
 
 def _name(address: Address) -> str:
