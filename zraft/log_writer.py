@@ -23,7 +23,7 @@ class RotatingFile:
     """A log file that is renamed to ``NAME.1`` before it grows beyond `bytes_max`, which replaces the previous one.
 
     If another program has moved or removed it, as logrotate does, it is opened again. A link stays, and its target is
-    renamed. A stream is never renamed.
+    renamed. A stream is never renamed. A deleted directory is not made again, which would race with ``rm -r``.
 
     `redirected` are descriptors of this process that shall always refer to the current file.
     """
@@ -57,7 +57,14 @@ class RotatingFile:
         try:
             return self._descriptor is None and not os.path.samestat(os.fstat(fd), self._path.stat())
         except FileNotFoundError:
-            return self._path.parent.is_dir()  # Without its directory, the open file is all there is.
+            # If the directory was only renamed, the open file can still be read there.
+            return self._path.parent.is_dir() or not os.fstat(fd).st_nlink
+
+    def check(self) -> None:
+        """Raise `FileNotFoundError` if the open file was deleted with its directory."""
+        is_deleted = self._fd is not None and not os.fstat(self._fd).st_nlink
+        if is_deleted and not named_files.followed(self._path).parent.is_dir():
+            self.open()
 
     def close(self) -> None:
         """Close the file; it may be opened again."""
@@ -85,6 +92,7 @@ class LogWriter:
         self._dropped = 0
         """How many lines were dropped since the last one that was queued."""
         self._is_closed = False
+        self._is_check_due = False
         self._lost = 0
         """How many lines were lost since the last one written. Only the thread changes this and the next two."""
         self._error: OSError | None = None
@@ -108,6 +116,17 @@ class LogWriter:
             self._dropped = 0
             self._changed.notify_all()
 
+    def check(self, within_s: float) -> None:
+        """Have the thread bring `error` up to date without a line, and wait for that, but not longer than `within_s`.
+
+        If the thread has not finished the last check, as on a hung disk, return at once.
+        """
+        with self._changed:
+            if not self._is_check_due:
+                self._is_check_due = True
+                self._changed.notify_all()
+                self._changed.wait_for(lambda: not self._is_check_due, within_s)
+
     def flush(self, within_s: float) -> None:
         """Wait until no line waits, but not longer than that."""
         with self._changed:
@@ -122,8 +141,11 @@ class LogWriter:
 
     def _run(self) -> None:
         while (lines := self._take()) is not None:
+            is_check = self._is_check_due
             self._write(lines)
             with self._changed:
+                if is_check:
+                    self._is_check_due = False
                 self._waiting_bytes -= len(lines)
                 self._changed.notify_all()
         self._close_file()
@@ -131,11 +153,13 @@ class LogWriter:
     def _take(self) -> bytes | None:
         """Wait for lines; return as many as a pipe takes in one piece, since other processes may share it.
 
-        Return no bytes when it is time to try a failed file again, and None when the thread shall end.
+        Return no bytes when it is time to check the file or try it again, and None when the thread shall end.
         """
         retries = self._error is not None and isinstance(self._output, RotatingFile)
         with self._changed:
-            self._changed.wait_for(lambda: self._waiting or self._is_closed, RETRY_S if retries else None)
+            self._changed.wait_for(
+                lambda: self._waiting or self._is_closed or self._is_check_due, RETRY_S if retries else None
+            )
             if not self._waiting:
                 return None if self._is_closed else b""
             dropped, lines = self._waiting.popleft()
@@ -151,6 +175,11 @@ class LogWriter:
     def _write(self, lines: bytes) -> None:
         """Write the notice about lost lines, if there are any, and then `lines`. After an error, they count as lost."""
         try:
+            if not lines and isinstance(self._output, RotatingFile):
+                if self._error is None:
+                    self._output.check()
+                else:
+                    self._output.open()
             if self._lost:
                 why = self._error.strerror if self._error else "output was not read"
                 notice = ("\n" if self._is_within_line else "") + f"({self._lost} lines lost: {why})\n"
@@ -158,9 +187,9 @@ class LogWriter:
                 while rest:
                     rest = self._write_some(rest)
                 self._lost = 0
-                self._error = None
             while lines:
                 lines = self._write_some(lines)
+            self._error = None
         except OSError as error:
             if self._error is None:
                 self._failed(error)

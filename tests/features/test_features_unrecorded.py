@@ -1,6 +1,9 @@
 """A node that cannot write its text log or its event file says so, until it can again."""
 
+import shutil
 import subprocess
+import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -65,6 +68,63 @@ def test_idle_text_log_recovers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     eventually("the failure ends", lambda: writer.error is None)
     writer.close(5)
     assert path.read_text() == "(1 lines lost: No such file or directory)\n"
+
+
+@pytest.mark.parametrize("writes", [False, True])
+def test_deleted_directory_is_a_failure_until_it_is_made_again(tmp_path: Path, writes: bool) -> None:
+    (directory := tmp_path / "logs").mkdir()
+    writer = log_writer.LogWriter(log_writer.RotatingFile(directory / "log", 1_000))
+    writer.write(b"old\n")
+    writer.flush(5)
+    shutil.rmtree(directory)
+    if writes:
+        writer.write(b"lost\n")
+        writer.flush(5)
+    else:
+        writer.check(5)
+    assert isinstance(writer.error, FileNotFoundError) and not directory.exists()
+    directory.mkdir()
+    writer.check(5)
+    assert writer.error is None
+    writer.write(b"new\n")
+    writer.close(5)
+    assert (directory / "log").read_text() == "(1 lines lost: No such file or directory)\n" * writes + "new\n"
+
+
+def test_renamed_directory_keeps_its_log(tmp_path: Path) -> None:
+    (directory := tmp_path / "logs").mkdir()
+    file = log_writer.RotatingFile(directory / "log", 1_000)
+    file.open()
+    directory.rename(tmp_path / "moved")
+    writer = log_writer.LogWriter(file)
+    writer.write(b"new\n")
+    writer.close(5)
+    assert (tmp_path / "moved" / "log").read_text() == "new\n"
+
+
+def test_hung_disk_delays_only_the_first_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = threading.Event()
+    monkeypatch.setattr(log_writer.RotatingFile, "check", lambda _: answers.wait())
+    writer = log_writer.LogWriter(log_writer.RotatingFile(tmp_path / "log", 1_000))
+    writer.check(0.01)
+    began = time.monotonic()
+    writer.check(20)
+    answers.set()
+    writer.close(5)
+    assert time.monotonic() - began < 10
+
+
+@pytest.mark.processes
+def test_status_names_the_mkdir_for_a_deleted_log_directory() -> None:
+    with temporary_cluster("zt") as cluster:
+        cluster.up(nodes=1)
+        logs = cluster.directory / "log"
+        shutil.rmtree(logs)
+        eventually("the advice", lambda: f"mkdir -p {logs.resolve()} brings" in cluster.run("status").stdout)
+        assert not logs.exists()
+        logs.mkdir()
+        eventually("the verdict is OK", lambda: "OK  Leader: n1" in cluster.run("status").stdout)
+        assert (logs / "n1.log").exists()
 
 
 @pytest.mark.processes

@@ -22,6 +22,7 @@ from zraft.node.network.admission import Admission
 from zraft.node.network.connections import Connections
 from zraft.node.network.joins import Joins
 from zraft.node.release_link import WAIT_MS_MAX, ReleaseLink
+from zraft.node.reporting import log_sinks
 from zraft.node.reporting.counters import drops, to_peers
 from zraft.node.reporting.event_file import EventFile
 from zraft.replica.budget import by_clock
@@ -93,6 +94,8 @@ class ClientRequests:
     def _receive(self, count_max: int) -> None:  # noqa: PLR0912 - a case for each kind of request
         """Route each request. `key` is the client's key; None for a client that needs none."""
         for client, request, batch, key in self._admission.requests(count_max, self._budget()):
+            if isinstance(request, StatusRequest) and request.settings:
+                log_sinks.check()  # Commands such as zraft status ask in this way. The supervisor's polls do not.
             match request:
                 case PastEvents():
                     self._event_file.ask(client, request, with_values=sees_values(key))
