@@ -61,3 +61,14 @@ def test_resume_reads_the_file_and_the_node_reports_its_loss(clusters):
     assert "n1 keeps the variables" in clusters.run("hooks", "resume").stderr
     set_value(clusters, "new")
     eventually("its end", lambda: not warns())
+
+
+def test_saved_file_with_a_continued_line_starts_and_the_status_warns(clusters):
+    start(clusters, 1)
+    clusters.control("down")
+    set_value(clusters, "new \\\n  port=5433")
+    clusters.up(nodes=1)
+    assert runs(clusters, 3) == ["old", "new", "\\"]
+    assert "vars:1: the value of shop.db ends in a backslash" in clusters.run("status").stdout
+    assert "backslash" in clusters.run("job", "set", "--script-env-file", "vars", code=2).stderr
+    clusters.run("job", "restart", "--watch", "0")

@@ -25,11 +25,20 @@ _REFERENCE = re.compile(r"\$(?:\{(?P<braced>[A-Za-z_][\w.]*)[}:?+-]|(?P<bare>[A-
 """What a shell would expand: ``${NAME}``, ``${NAME:-default}`` or ``$NAME``."""
 _ADVICE = "not KEY=VALUE; correct the line, or start it with #"
 _COMMENT_ADVICE = 'a comment or a value? Programs differ; write KEY="" # comment, or put the value in quotes'
+_CONTINUED_ADVICE = (
+    "ends in a backslash, which joins lines only in double quotes; put the whole value in double quotes, or in single"
+    " quotes to keep the backslash"
+)
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\n": "", '"': '"', "\\": "\\", "$": "$", "`": "`"}
 
 
-def variables(text: str, file: str) -> dict[str, str]:
-    """Return the variables in the text of a file; raise `ConfigError` with each line that is no assignment."""
+def variables(text: str, file: str, continued: list[str] | None = None) -> dict[str, str]:
+    """Return the variables in the text of a file; raise `ConfigError` with each line that is no assignment.
+
+    A bare value that ends in a blank and a backslash stays as it is, although systemd would join the next line to it.
+    A message on each such line is appended to `continued`.
+    """
+    continued = [] if continued is None else continued
     text = re.sub(r"\r\n?", "\n", text)
     values = {}
     mistakes = []
@@ -40,9 +49,11 @@ def variables(text: str, file: str) -> dict[str, str]:
             mistakes.append(f"{file}:{line}: {advice}")
         elif statement["key"]:
             values[statement["key"]] = _value(statement)
+            if _is_continued(statement):
+                continued.append(f"{file}:{line}: the value of {statement['key']} {_CONTINUED_ADVICE}")
         line += statement[0].count("\n")
     if mistakes:
-        raise ConfigError(*mistakes)
+        raise ConfigError(*continued, *mistakes)  # The rest of a continued line is often the mistake.
     return values
 
 
@@ -62,6 +73,14 @@ def unexpanded_warning(values: Mapping[str, str], source: str, known: Container[
     return (
         f"variables in {source} are not expanded, so this stays text: {', '.join(dict.fromkeys(places))}; write it out"
     )
+
+
+def _is_continued(statement: re.Match[str]) -> bool:
+    """Return whether an assignment has a bare value that ends in a blank and a backslash."""
+    if statement["bare"] is None:
+        return False
+    before_comment = re.sub(r"(?<=\S)\s+#.*", "", statement["bare"])
+    return before_comment.rstrip().endswith((" \\", "\t\\"))
 
 
 def _value(statement: re.Match[str]) -> str:

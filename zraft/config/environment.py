@@ -180,15 +180,18 @@ def priority(env: Mapping[str, str]) -> int | None:
     return int(text)
 
 
-def read_env_file(path: str | Path, *, once: bool = True) -> dict[str, str]:
+def read_env_file(path: str | Path, *, once: bool = True, continued: list[str] | None = None) -> dict[str, str]:
     """Read a file of ``KEY=VALUE`` lines, in the syntax of `env_file`. `once` is as for `read_text`.
+
+    `continued` is as for `env_file.variables`. A command refuses such lines in a file that it is given. A saved job
+    must still start with them.
 
     Raises
     ------
     ConfigError
         The file cannot be read, or some lines are not assignments; the error lists each one.
     """
-    return env_file.variables(read_text(Path(path), "the environment file", once=once), str(path))
+    return env_file.variables(read_text(Path(path), "the environment file", once=once), str(path), continued)
 
 
 def read_text(path: Path, what: str, *, once: bool = False) -> str:

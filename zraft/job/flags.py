@@ -4,10 +4,12 @@ import json
 import os
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from shutil import which
 from typing import Literal
 
+from zraft.config.environment import read_env_file
 from zraft.config.job.edit import JOB, NONE, Given, JobEdit, TypedLine
 from zraft.config.project_paths import typed_directory, typed_path
 from zraft.config.schema import OnFollowerFailure, OnPowerOffFailure, OnSuccess, SignalTo, StopSignal
@@ -136,7 +138,15 @@ def _directory(text: str, shell: str) -> str:
 
 
 def _env_file(text: str, shell: str) -> Path | Literal["none"]:
-    return NONE if _is_none(text) else typed_path(text, shell)
+    if _is_none(text):
+        return NONE
+    path = typed_path(text, shell)
+    continued: list[str] = []
+    with suppress(ConfigError):  # The check of the job reports all other mistakes, also for a saved job.
+        read_env_file(path, once=False, continued=continued)
+    if continued:
+        raise ConfigError(*continued)
+    return path
 
 
 def _check(text: str, flag: str, here: str) -> Given:

@@ -188,18 +188,19 @@ def env_files(config: Config) -> list[str]:
     return sorted({script.env_file for script in scripts_of(config.hooks).values() if script.env_file})
 
 
-def env_file_error(env_file: str) -> str:
-    """Return why a node would not start with this file, without any of its values; empty if it would."""
+def env_file_warnings(env_file: str) -> list[str]:
+    """Return why a node would not start with this file, or else its continued lines; without any of its values."""
+    continued: list[str] = []
     try:
-        _read(env_file)
+        _read(env_file, continued)
     except ValueError as error:
-        return str(error)
-    return ""
+        return [f"{error}. Repair the file before any restart: the node does not start without it"]
+    return [f"env_file: {each}. Then run zraft job restart" for each in continued]
 
 
-def _read(env_file: str | None) -> dict[str, str]:
+def _read(env_file: str | None, continued: list[str] | None = None) -> dict[str, str]:
     try:
-        variables = {} if env_file is None else read_env_file(env_file, once=False)
+        variables = {} if env_file is None else read_env_file(env_file, once=False, continued=continued)
     except ConfigError as error:
         raise ValueError(f"env_file: {error.mistakes[0]}") from error
     for name, value in variables.items():

@@ -166,6 +166,7 @@ class HostChecks:
         self.job_warnings = new.job_warnings
         if self.preflight is not None:
             self.preflight.env_files = () if new.preflight is None else new.preflight.env_files
+            self.preflight.file_warnings = [] if new.preflight is None else new.preflight.file_warnings
         elif new.preflight is not None:
             self.preflight = new.preflight
             self.preflight.start()
@@ -174,8 +175,7 @@ class HostChecks:
         """Return what the job lacks on this node. The cluster's health mentions that only for a standby."""
         # Each text is empty if there is no such problem, and the last line leaves the empty ones out.
         cannot_start = self._job_failure and f"it cannot start the job: {self._job_failure}"
-        errors = [] if self.preflight is None else self.preflight.file_errors
-        files = [f"{each}. Repair the file before any restart: the node does not start without it" for each in errors]
+        files = [] if self.preflight is None else self.preflight.file_warnings
         why = "" if self.preflight is None else self.preflight.power_off_failure
         cannot_power_off = why and f"it cannot run the power-off hook: {why}"
         cannot_stop = self._cleanup_obstacle and obstacle_warning(self._cleanup_obstacle)

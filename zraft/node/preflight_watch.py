@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from zraft.hooks.checking.preflight import CleanupNeeds, Needs, why_cannot_clean_up, why_cannot_run
-from zraft.job.script_env import env_file_error
+from zraft.job.script_env import env_file_warnings
 from zraft.text import one_line
 
 EVERY_S = 3.0
@@ -38,8 +38,8 @@ class PreflightWatch:
         """Returns why the managed service cannot be the job. Only the thread calls it, so it delays no start."""
         self._service_fault = ""
         self.env_files = env_files
-        self.file_errors: list[str] = []
-        """Why `env_files` cannot be read. The node stays fit, since it still has the last good values."""
+        self.file_warnings = self._check_files()
+        """What is wrong with `env_files`. The node stays fit, since it still has the last good values."""
         self._power_off = power_off
         self.power_off_failure = ""
         """Why the power-off hook could not start. The node stays fit, since it needs that only after a lost host."""
@@ -76,6 +76,9 @@ class PreflightWatch:
         why = "" if self._job is None else why_cannot_run(self._job)
         return one_line(why or self._service_fault)[:_FAILURE_LENGTH_MAX]
 
+    def _check_files(self) -> list[str]:
+        return [one_line(warning) for file in self.env_files for warning in env_file_warnings(file)]
+
     def _repeat(self) -> None:
         ask_at = 0.0
         while not self._is_closed:
@@ -87,4 +90,4 @@ class PreflightWatch:
             self.failure = self._check()
             self.cleanup_obstacle = cleanup_obstacle(self._cleanup)
             self.power_off_failure = "" if self._power_off is None else one_line(why_cannot_run(self._power_off))
-            self.file_errors = [one_line(error) for error in map(env_file_error, self.env_files) if error]
+            self.file_warnings = self._check_files()
