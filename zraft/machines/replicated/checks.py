@@ -3,7 +3,6 @@
 import dataclasses
 import functools
 import inspect
-import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -39,8 +38,7 @@ _DATA = (int, float, str, bytes, bytearray, list, tuple, dict, set, frozenset, t
 @functools.cache
 def check(kind: Any) -> None:
     """Raise `ConfigError`, with one line for each mistake, if a subclass of `Replicated` cannot be replicated."""
-    if module := sys.modules.get(kind.__module__):
-        carry_out_imports(module)
+    carry_out_imports(kind)
     if hidden := dict.fromkeys(hidden_types(kind)):  # The other checks would read the annotations wrongly.
         raise ConfigError(*hidden)
     mistakes = [*_mistakes_in_attributes(kind), *_mistakes_in_fields(kind)]

@@ -2,29 +2,98 @@
 
 import annotationlib
 import builtins
+import functools
+import gc
+import importlib
 import inspect
 import re
-from collections.abc import Iterator
+import sys
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import accumulate
 from types import LazyImportType, ModuleType
 from typing import Any
 
 from zraft.machines.replicated import models
 from zraft.machines.replicated.reading import MARK
+from zraft.machines.replicated.source import scope_of
+from zraft.machines.user.tracebacks import is_own_file
 
 _NAME = re.compile(r"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|\.\w+|\w+=|(\w+)""")
 """Matches a name in the text of an annotation, as its group. The other branches skip strings, attributes and keywords.
 
 The text need not be valid Python: a lambda appears as its `repr`.
 """
+_put_off: set[tuple[str, str]] = set()
+"""The imports for `is_put_off`, each as the name of a module and a name in it."""
 
 
-def carry_out_imports(module: ModuleType) -> None:
-    """Carry out the lazy imports of a module, so that all nodes know the same classes, whatever has run so far."""
-    for name, each in list(vars(module).items()):
-        if type(each) is LazyImportType:
-            with suppress(ImportError):  # It may be optional. If the class uses it, that use raises the error.
-                getattr(module, name)
+@functools.cache
+def carry_out_imports(kind: type) -> list[ModuleType]:
+    """Carry out the lazy imports of a class's module, and of the user's own modules behind it; return all of these.
+
+    So all nodes know the same classes, whatever has run so far. The user's own modules are those in the package of the
+    class, and those that are not installed. The lazy imports within a library stay lazy.
+    """
+    if (first := sys.modules.get(kind.__module__)) is None:
+        return []
+    for name in _lazy_names(first):
+        with suppress(ImportError):  # It may be optional. If the class uses it, that use raises the error.
+            getattr(first, name)
+    found = [first]
+    for module in found:  # The list grows meanwhile.
+        for name in _lazy_names(module) if module is not first else ():
+            _attempt(module.__name__, name, functools.partial(getattr, module, name))
+        for path in _imported_by(module):
+            other = sys.modules.get(path)
+            if other is not None and other not in found and _is_own(other, first):
+                found.append(other)
+    return found
+
+
+def is_put_off(module: Any, name: str) -> bool:
+    """Return whether a name in a module has its object only because of `carry_out_imports`, and had none in zraft 0.22.
+
+    That release has carried out only the lazy imports of the class's module, and of a dotted name only the first part.
+    """
+    return type(module) is ModuleType and (module.__name__, name) in _put_off
+
+
+def _lazy_names(module: ModuleType) -> list[str]:
+    return [name for name, each in list(vars(module).items()) if type(each) is LazyImportType]
+
+
+def _imported_by(module: ModuleType) -> Iterator[str]:
+    """Yield the names of the modules that a module's source may import, and carry out each ``lazy import a.b``."""
+    scope = scope_of(module)
+    for path, names in scope.imports() if scope else ():
+        is_lazy = not names and path in sys.lazy_modules
+        for each in accumulate(path.split("."), "{}.{}".format):
+            if is_lazy and "." in each and each not in sys.modules:
+                package, _, name = each.rpartition(".")
+                _attempt(package, name, functools.partial(importlib.import_module, each))
+            yield each
+        yield from (f"{path}.{name}" for name in names)
+
+
+def _attempt(module: str, name: str, load: Callable[[], object]) -> None:
+    """Carry out the import of a name in a module, and note it for `is_put_off`.
+
+    It may fail, since it may work only in another program, such as a client. If the class uses it, that use raises.
+    """
+    _put_off.add((module, name))
+    with suppress(Exception, SystemExit):
+        load()
+        return
+    gc.collect()  # Or the subclasses that the module has defined before it failed would stay for a random time.
+
+
+def _is_own(module: ModuleType, first: ModuleType) -> bool:
+    """Return whether a module is not installed, or is in the package of the module `first`."""
+    if not issubclass(type(module), ModuleType) or not (file := vars(module).get("__file__")):
+        return False
+    package = module.__name__.partition(".")[0]
+    return is_own_file(file) or (package != "zraft" and package == first.__name__.partition(".")[0])
 
 
 def hidden_types(kind: type) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Static analysis of a user's modules, for `unsteady`: what a name stands for, and which expression gave its value.
+"""Static analysis of a user's modules: what they import, what a name stands for, and which expression gave its value.
 
 It reads the source and the objects that exist already, and runs none of the user's code.
 """
@@ -60,6 +60,14 @@ class Scope(NamedTuple):
             if scope and node.attr in _bindings(scope.nodes[0]):
                 yield from scope._assigned(node.attr)
 
+    def imports(self) -> Iterator[tuple[str, list[str]]]:
+        """Yield the full name of each module that this body imports, with the names that ``from`` takes from it."""
+        for each in statements_of(self.nodes[0]):
+            if isinstance(each, ast.Import):
+                yield from ((alias.name, []) for alias in each.names)
+            elif isinstance(each, ast.ImportFrom) and (path := self._path_of(each)):
+                yield path, [alias.name for alias in each.names]
+
     def _assigned(
         self, name: str, line: int = sys.maxsize, passed: tuple[ModuleType, ...] = ()
     ) -> Iterator[tuple[ast.AST, Scope]]:
@@ -80,11 +88,16 @@ class Scope(NamedTuple):
     def _imported(self, binding: ast.AST | None, name: str) -> tuple[ModuleType | None, str]:
         """Return the module from which a statement imports `name`, and the name there; "" for the module itself."""
         original = next((each.name for each in getattr(binding, "names", ()) if each.asname == name), name)
-        if isinstance(binding, ast.ImportFrom) and binding.level <= len((self.module.__package__ or "").split(".")):
-            path = resolve_name("." * binding.level + (binding.module or ""), self.module.__package__ or "__main__")
+        if isinstance(binding, ast.ImportFrom) and (path := self._path_of(binding)):
             return sys.modules.get(path), original
         module = sys.modules.get(original) if isinstance(binding, ast.Import) else None
         return module, ""
+
+    def _path_of(self, statement: ast.ImportFrom) -> str:
+        """Return the full name of the module after ``from``; empty if it would lie above the topmost package."""
+        package = self.module.__package__ or "__main__"
+        is_within = statement.level <= len(package.split("."))
+        return resolve_name("." * statement.level + (statement.module or ""), package) if is_within else ""
 
 
 def scope_of(defined: Any) -> Scope | None:
