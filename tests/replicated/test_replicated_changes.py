@@ -3,9 +3,8 @@
 import dataclasses
 import itertools
 import random
-import time
 from collections import deque
-from datetime import date, datetime
+from datetime import datetime
 from decimal import Decimal
 from typing import Annotated, Any
 from uuid import uuid4
@@ -107,8 +106,6 @@ def orders(factory: Any = None) -> type:
     [
         uuid4,
         datetime.now,
-        date.today,
-        lambda: int(time.time()),
         lambda: random.randint(0, 1),
         itertools.count().__next__,
     ],

@@ -172,8 +172,8 @@ def test_default_of_the_state_an_argument_and_a_subclass_is_found(shop):
 
 
 def test_default_that_a_call_omits_is_used_by_the_nodes(shop):
-    (warning,) = Adapter(shop("stamp()", "class Order(msgspec.Struct, omit_defaults=True):")).offer.warnings
-    assert "write a constant default" in warning
+    with pytest.raises(UnfitMachine, match="the command add may use it.*write a constant default"):
+        zraft.testing.machine(shop("stamp()", "class Order(msgspec.Struct, omit_defaults=True):"))
 
 
 def test_class_within_a_function_is_searched():
@@ -195,7 +195,7 @@ def test_class_within_a_function_is_searched():
 
 @pytest.mark.parametrize("style", STYLES)
 def test_factory_is_named_only_if_a_command_leaves_the_field_to_it(shop, style):
-    with pytest.raises(UnfitMachine, match="Order.mark .*the command add uses it.*as an argument"):
+    with pytest.raises(UnfitMachine, match="Order.mark .*the command add may use it.*as an argument"):
         zraft.testing.machine(shop(style=style, made="Order(title='a')"))
     assert not named(shop(style=style, made="order" if style == "model" else "Order('a', 1)"))
 
@@ -226,71 +226,87 @@ def test_factory_is_named_only_if_a_command_leaves_the_field_to_it(shop, style):
         "Cart().orders[0]",
     ],
 )
-def test_warning_agrees_with_two_runs_of_the_command(shop, made):
+def test_warning_and_refusal_agree_with_two_runs_of_the_command(shop, made):
     cart = "class Cart(BaseModel):\n    orders: list[Order] = Field(default_factory=lambda: [build()])"
     kind = shop(made=made, more=cart, state="carts: list[Cart] = []")
     module = sys.modules[kind.__module__]
     arguments = module.Order(title="a"), module.New(title="b")
-    assert ("Order.mark" in named(kind)) == (kind().add(*arguments) != kind().add(*arguments))
+    differs = kind().add(*arguments) != kind().add(*arguments)
+    assert ("Order.mark" in named(kind)) == differs
+    assert bool(Offer(kind).refused_defaults(None)) == differs
 
 
-@pytest.mark.parametrize(
-    ("made", "is_clear"),
-    [
-        ("Order(title='a')", True),
-        ("Order.of('a')", True),
-        ("self.helper()", True),
-        ("Order(title='a', mark=1)", False),
-        ("Order(**new.model_dump())", False),
-        ("Order.model_validate({'title': 'a'})", False),
-        ("new.stored()", False),
-        ("build().model_copy(update={'mark': 1})", False),
-        ("marked(build())", False),
-    ],
-)
-def test_default_is_refused_only_if_the_source_clearly_shows_its_use(shop, made, is_clear):
+@pytest.mark.parametrize("made", ["build().model_copy(update={'mark': 1})", "marked(build())", "Order(**tag)"])
+def test_default_that_a_command_may_use_is_refused(shop, made):
     kind = shop(made=made, more="def marked(order):\n    order.mark = 1\n    return order")
-    assert [each.name for each in Offer(kind).refused_defaults(None)] == ["Order.mark"] * is_clear
+    assert [(each.name, each.commands) for each in Offer(kind).refused_defaults(None)] == [("Order.mark", {"add"})]
 
 
 @pytest.mark.parametrize(
-    ("style", "more"),
-    [
-        ("dataclass", "    def __post_init__(self):\n        self.mark = 1"),
-        ("dataclass", "    def __init__(self, title):\n        vars(self).update(title=title, mark=1)"),
-        (
-            "model",
-            "    fill = __import__('pydantic').model_validator(mode='before')(lambda given: given | {'mark': 1})",
-        ),
-    ],
+    ("result", "is_refused"), [("self.began", True), ("(lambda shop: shop.began)(self)", True), ("0", False)]
 )
-def test_default_that_the_record_may_replace_is_not_refused(shop, style, more):
-    kind = shop(style=style, made="build()", field=f"mark: Any = {STYLES[style][1]}\n{more}")
-    assert not Offer(kind).refused_defaults(None)
-
-
-@pytest.mark.parametrize(
-    ("result", "other", "is_clear"),
-    [("self.began", "pass", True), ("0", "pass", False), ("self.began", "self.began = 1", False)],
-)
-def test_varying_field_of_the_state_is_refused_if_it_is_read_and_never_set(shop, result, other, is_clear):
+def test_varying_field_of_the_state_is_refused_if_a_command_names_it(shop, result, is_refused):
     state = f"""began: Any = stamp()
     @zraft.command
-    def read(self) -> Any: return {result}
-    @zraft.command
-    def other(self) -> None: {other}"""
+    def read(self) -> Any: return {result}"""
     refused = Offer(shop("None", state=state)).refused_defaults(None)
-    assert [(each.name, each.commands) for each in refused] == [("the field began", {"read"})] * is_clear
+    assert [(each.name, each.commands) for each in refused] == [("the field began", {"read"})] * is_refused
+
+
+def test_leader_refuses_each_command_that_may_use_a_new_default(shop):
+    more = """@zraft.command
+    def spread(self, new: New) -> None: self.orders.append(Order(**new.model_dump()))"""
+    cluster = Changing(old := shop(field="pass", made="new.stored()", state=more))
+    cluster.run(1_000)
+    cluster.change(shop("stamp()", made="new.stored()", state=more), "n1")
+    for name, *arguments in ("add", {"title": "a"}, {"title": "b"}), ("spread", {"title": "a"}):
+        with pytest.raises(InvalidRequest, match="Order.mark .*may use it"):
+            cluster.do(old, name, *arguments)
+
+
+@pytest.mark.parametrize(
+    "value",
+    ["[dt.time(9)]", "datetime(2020, 1, 1).time()", "date.min.strftime('%d')", "dict(a=1).get('a', date.today)"],
+)
+def test_constant_factory_is_not_taken_for_a_clock_by_its_names(shop, value):
+    default = f"Field(default_factory=lambda: {value})"
+    assert zraft.testing.machine(shop(default, made="build()")).add({"title": "a"})
+
+
+@pytest.mark.parametrize("factory", ["date.today", "lambda: time.time() > 0", "lambda: stamp()[:4]"])
+def test_new_field_that_reads_a_clock_is_not_enabled(shop, factory):
+    cluster = Changing(shop(field="pass"))
+    cluster.run(1_000)
+    cluster.change(shop(f"Field(default_factory={factory})"), "n1")
+    assert "Order.mark" not in cluster.led().machines.own.enabled["own"].all_names
+    assert re.search("Order.mark .*write a constant default", " ".join(cluster.warnings()))
+    with pytest.raises(UnfitMachine, match="the field day .*write a constant default"):
+        zraft.testing.machine(shop("None", state=f"day: Any = msgspec.field(default_factory={factory})"))
+
+
+def test_new_field_that_reads_the_environment_is_enabled(shop):
+    cluster = Changing(shop(field="pass"))
+    cluster.run(1_000)
+    cluster.change(shop("Field(default_factory=lambda: os.getenv('HOME'))"), "n1")
+    assert "Order.mark" in cluster.led().machines.own.enabled["own"].all_names
+
+
+@pytest.mark.parametrize("factory", ["lambda: os.getenv('HOME')", "lambda: stamp()[:4]"])
+def test_node_without_data_starts_with_a_field_that_the_cluster_has_already(shop, founded, factory):
+    kind = shop("None", state=f"day: Any = msgspec.field(default_factory={factory})")
+    cluster = founded(kind, kind, kind)
+    cluster.change(kind, *cluster.ids)
+    assert cluster.do(kind, "add", {"title": "a"})
 
 
 def test_varying_default_of_an_argument_is_refused(shop):
-    with pytest.raises(UnfitMachine, match="the argument tag of add .*the command add uses it"):
+    with pytest.raises(UnfitMachine, match="the argument tag of add .*the command add may use it"):
         zraft.testing.machine(shop("None", tag="new_id()"))
 
 
 def test_new_class_is_not_enabled_until_its_default_is_fixed(shop):
     cluster = Changing(*[kind := shop(made="build()")] * 3)
-    with pytest.raises(InvalidRequest, match="Order.mark .*the command add uses it"):
+    with pytest.raises(InvalidRequest, match="Order.mark .*the command add may use it"):
         cluster.do(kind, "add", {"title": "a"})
     assert not cluster.led().machines.own.enabled and "is not enabled" in " ".join(cluster.warnings())
     cluster.change(fixed := shop(), *cluster.ids)
@@ -302,7 +318,7 @@ def test_new_field_is_refused_but_nodes_start_and_other_commands_work(shop):
     cluster = Changing(old := shop(field="pass", made="build()", state=other))
     cluster.do(old, "add", {"title": "a"})
     cluster.change(new := shop("stamp()", made="build()", state=other), "n1")
-    with pytest.raises(InvalidRequest, match="Order.mark .*the command add uses it"):
+    with pytest.raises(InvalidRequest, match="Order.mark .*the command add may use it"):
         cluster.do(old, "add", {"title": "b"})
     assert cluster.do(new, "count") == 1
     cluster.change(old, "n1")

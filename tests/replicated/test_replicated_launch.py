@@ -284,7 +284,7 @@ def test_class_that_a_leader_would_refuse_creates_no_cluster_but_stops_none(here
     monkeypatch.chdir(here.place)
     (here.place / "stamps.py").write_text(VARYING)
     options = UpOptions(directory=here.directory, machines=Choice.of(["stamps:Stamps"]))
-    with pytest.raises(ConfigError, match="stamps has a default that varies.*the command stamp uses it"):
+    with pytest.raises(ConfigError, match="stamps has a default that varies.*the command stamp may use it"):
         prepare(options, here.environment, lambda _: True)
     assert not here.directory.exists()
     prepare(UpOptions(directory=here.directory), here.environment, lambda _: True).lock.release()

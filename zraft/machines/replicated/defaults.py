@@ -7,8 +7,9 @@ optional with the default 0``.
 """
 
 import sys
+import time
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from hashlib import sha256
 from math import isfinite
 from types import FrameType
@@ -30,10 +31,13 @@ CALLS = 32
 """How often to call a default factory to see whether it varies. A coin toss is missed once in two billion times."""
 CLOCKS = frozenset({"now", "utcnow", "today", "time_ns", "monotonic", "getpid", "gethostname"})
 """Functions that may well return the same a moment later, but not on another node or at a replay."""
+_CLOCKS_OF_TIME = frozenset({"time", "strftime", "localtime", "gmtime"})
+"""More such functions, in the module `time`. A date's methods with these names read no clock."""
+_ENVIRONMENT = frozenset({"environ", "getcwd", "uname"})
 
 
 def varies(field: types.Field) -> bool:
-    """Return whether the default of a field is not the same each time."""
+    """Return whether the default of a field differs between calls that follow each other."""
     factory = field.default_factory
     if factory is msgspec.NODEFAULT:
         return False
@@ -43,7 +47,15 @@ def varies(field: types.Field) -> bool:
             Comparer().compare([(field.name, first, factory())])  # Raises `Refused` if the two differ.
     except Refused:
         return True
-    return _reads_clock(factory)
+    return False
+
+
+def calls_clock(field: types.Field) -> bool:
+    """Return whether the factory of a field reads a clock, also through other functions."""
+    try:
+        return bool(_readings(field) - _ENVIRONMENT)
+    except Exception:  # noqa: BLE001 - a factory that works only in the caller's program
+        return False
 
 
 def is_varying(field: types.Field) -> bool:
@@ -81,7 +93,7 @@ def _fields_of_rows(info: Any, seen: set[int]) -> Iterator[types.Field]:
 def _kind_of(field: types.Field) -> str | None:
     """Return the words that a schema appends to a field's name for its default; None if it cannot be described."""
     try:
-        if varies(field) or _calls_clock(field):
+        if varies(field) or _readings(field):
             return AS_VARYING
         records: list[Any] = []
         outline = _outline(masked(default_of(field), field.type), records)
@@ -130,8 +142,8 @@ def _outline(value: Any, records: list[Any]) -> Any:
     return str(value) if is_textual(kind) or (kind is float and not isfinite(value)) else value
 
 
-def _calls_clock(field: types.Field) -> bool:
-    """Return whether a factory reads a clock or the environment, also through other functions.
+def _readings(field: types.Field) -> set[str]:
+    """Return the clocks and the parts of the `_ENVIRONMENT` that a factory reads, also through other functions.
 
     This calls the factory under a profiler, which notes each C function that it calls, and any code of `os`.
     """
@@ -139,28 +151,17 @@ def _calls_clock(field: types.Field) -> bool:
 
     def note(frame: FrameType, event: str, function: Any) -> None:
         if frame.f_globals.get("__name__") == "os":
-            name = "environ"
+            called.add("environ")
         elif event == "c_call":
             name = getattr(function, "__name__", "")
-        else:
-            name = ""
-        called.add(name)
+            if name not in _CLOCKS_OF_TIME or function.__self__ is time:
+                called.add(name)
 
     if field.default_factory is msgspec.NODEFAULT or sys.getprofile() is not None:
-        return False
+        return called
     sys.setprofile(note)
     try:
         field.default_factory()
     finally:
         sys.setprofile(None)
-    return not called.isdisjoint({*CLOCKS, "time", "strftime", "localtime", "gmtime", "environ", "getcwd", "uname"})
-
-
-def _reads_clock(factory: Callable[[], Any]) -> bool:
-    """Return whether the code of a factory mentions a clock by name. This does not call the factory."""
-    code = getattr(factory, "__code__", None)
-    names = getattr(factory, "__globals__", {})
-    called = set(getattr(code, "co_names", ())) or {getattr(factory, "__name__", "")}
-    # The name "time" counts if it is the module or its function, but not if it is the class `datetime.time`.
-    is_time_module = "time" in called and getattr(names.get("time"), "__module__", "time") == "time" and "time" in names
-    return is_time_module or not CLOCKS.isdisjoint(called)
+    return called & (CLOCKS | _CLOCKS_OF_TIME | _ENVIRONMENT)

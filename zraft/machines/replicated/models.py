@@ -155,12 +155,6 @@ def _field_validator(kind: Any, name: str) -> Any:
     return core.SchemaValidator(core.core_schema.definitions_schema(inner, [*definitions.values()]), config)
 
 
-def prepares_input(kind: Any) -> bool:
-    """Return whether a class has a validator of pydantic that may add fields to its input."""
-    validators = kind.__pydantic_decorators__.model_validators.values() if validates(kind) else ()
-    return any(each.info.mode != "after" for each in validators)
-
-
 def aliases(kind: Any) -> dict[str, str]:
     """Return the name of a field by each of its aliases."""
     found: dict[str, str] = {}

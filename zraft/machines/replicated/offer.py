@@ -93,6 +93,13 @@ class Offer:
 
         # `Schema.extras`: also namesakes and default factories, and which defaults vary.
         further = set(self._extras())
+        self._clocked = {
+            field_name(record, field)
+            for record, fields in self.records.items()
+            for field in fields
+            if field_name(record, field) + AS_VARYING in further and defaults.calls_clock(field)
+        }
+        """The fields whose default factory reads a clock."""
         try:
             self._unsteady = list(Search(kind, self.records, further).findings())
             self.warnings = [each.warning for each in self._unsteady]
@@ -104,7 +111,7 @@ class Offer:
 
         self.schema = Schema(kind.version, *ordered, narrowing.packed(self._facts), extras)
         partly_shown = {name.partition(AS)[0] for name in self.schema.all_names if is_partial(name)}
-        self.replayed = {each.name for each in self._unsteady if each.call and each.user} - partly_shown
+        self.replayed = {each.name for each in self._unsteady if each.call and each.is_replayed} - partly_shown
         """The fields and arguments whose default is computed at import, and may be used by a replay of the log.
 
         The schema keeps their first value, so that the user can write it into the class as a constant. Defaults that it
@@ -210,11 +217,17 @@ class Offer:
         return [field_name(record, field) for record, field in self.new_fields(schema) if defaults.varies(field)]
 
     def refused_defaults(self, enabled: Schema | None) -> list[Finding]:
-        """Return the varying defaults that a command clearly uses, and whose field or argument `enabled` lacks.
+        """Return the varying defaults that a command may use, and whose field or argument `enabled` lacks.
 
         Without an enabled schema, all of them are new. Otherwise only those count that it would have named.
+
+        A new field whose factory reads a clock needs no such command, since each node gives it to the data that it has.
         """
         used = [each for each in self._unsteady if each.commands]
+        if self._clocked:
+            added = {field_name(record, field) for record, field in self.new_fields(enabled or Schema())}
+            clocked = sorted(added & self._clocked)
+            used += [Finding(name, "", "the stored data", needs_constant=True) for name in clocked]
         if enabled is None or not used:
             return used
         named = self.schema.names + (self.schema.details if EXACT in enabled.details else ())
@@ -227,7 +240,7 @@ class Offer:
         A default that the schema shows only in part is not reported, since the user could not restore it from there. A
         factory with a constant result may become a varying one.
         """
-        used = {each.name for each in self._unsteady if each.user}
+        used = {each.name for each in self._unsteady if each.is_replayed}
         used.update(field_name(record, field) for record, field in self.new_fields(before))
         computed_at_import = {each.name for each in self._unsteady if each.call}
         # `missing_from` skips a default that is marked as varying, so compare without those marks.

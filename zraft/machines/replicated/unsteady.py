@@ -4,13 +4,10 @@ There are two kinds. ``created: datetime = datetime.now()`` is computed at each 
 harmless in a caller, which sends the value, but not in a command that makes the record.
 
 Importing the module twice and comparing would repeat its side effects, and would still miss ``date.today()``. So this
-module reads the source instead. That does not show everything either, so most findings are only warnings.
-
-A use is *clear* if a command, or a function that it names, calls the record's class without the field and without ``*``
-or ``**``, and none of that code sets an attribute of this name. So is a command's read of a field of the state that no
-command sets. Only a clear use leads to a refusal.
+module reads the source instead, and counts each use that the source does not rule out.
 
 A default's *user* is the code on a node that creates a record without giving that field: the first state, or a command.
+A command that names a field of the state is a user of that field's default too.
 
 A *record* is a Struct, dataclass or model. A variable named ``node`` is a node of the syntax tree, not of the cluster.
 Its `Scope` is the module, class or function in which it stands. Among the keys of a dict, "**" stands for those that
@@ -29,7 +26,7 @@ from typing import Any, NamedTuple, TypeGuard, get_origin
 from msgspec import NODEFAULT
 from msgspec import inspect as types
 
-from zraft.machines.replicated import defaults, models
+from zraft.machines.replicated import defaults, deferred, models
 from zraft.machines.replicated.annotations import Records
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.codec.records import layout_of
@@ -53,10 +50,11 @@ _CONSTRUCTS = ("model_validate", "model_validate_json", "model_construct", "pars
 """The class methods of pydantic that create a model from a dict or similar."""
 _INSPECTS = ("isinstance", "issubclass", "cast", "fields", "super")
 """The functions that take a class without creating an object of it."""
-_SETS = ("replace", "evolve", "model_copy", "setattr", "__setattr__", "force_setattr")
-"""The functions that set a field of a record or of its copy."""
 _DUMPS = ("model_dump", "dict", "asdict", "vars")
 """The functions that turn a record into a dict of its fields."""
+_FIRST_STATE = "the first state"
+type _Uses = dict[str, set[tuple[type, str]]]
+"""By the name of a command, or `_FIRST_STATE`: the fields whose default it may use, each as its class and name."""
 
 
 class Finding(NamedTuple):
@@ -67,10 +65,15 @@ class Finding(NamedTuple):
     """The call that computes the default at the import; empty for a factory."""
     user: str
     """The code on a node that uses the default, in words; empty if only clients use it."""
-    is_private: bool = False
-    """Whether it is a private attribute of a model, which the constructor does not take."""
+    needs_constant: bool = False
+    """Whether the user cannot give the field explicitly, as with a private attribute of a model."""
     commands: frozenset[str] = frozenset()
-    """The commands whose source clearly shows that they use the default."""
+    """The commands that may use the default."""
+    is_replayed: bool = False
+    """Whether a node must have the value that the schema remembers, in order to replay the log.
+
+    Old data: a user behind a `deferred.is_put_off` import does not count, since zraft 0.22 starts with such a class.
+    """
 
     @property
     def warning(self) -> str:
@@ -79,15 +82,15 @@ class Finding(NamedTuple):
         fix = "write a default_factory, which runs in the caller"
         if self.user:
             why += f", and {self.user} may use it, so nodes and restarts would differ"
-            needs_constant = self.call or self.is_private
+            needs_constant = self.call or self.needs_constant
             fix = "write a constant default such as None" if needs_constant else "give the field explicitly there"
             fix += ", and pass the value to a command as an argument"
         return f"has a default that varies: {self.name} {why}; {fix}"
 
     @property
     def refusal(self) -> str:
-        """The text for a default that `commands` use."""
-        return self._replace(user=f"the command {min(self.commands)}").warning.replace(" may use it", " uses it")
+        """The `warning` that names one of the `commands`, if there are any."""
+        return self._replace(user=f"the command {min(self.commands)}").warning if self.commands else self.warning
 
 
 class Search:
@@ -108,20 +111,10 @@ class Search:
             and (field_name(record, field) + AS_VARYING in names if record in records else defaults.is_varying(field))
         }
         """The fields whose default factory varies, each as its record class and its name."""
-        self._users: dict[tuple[type, str], str] = {}
-        """For each field whose default a node uses: the first user that was found."""
-        self._user = "the first state"
-        """The user whose code is being visited."""
         self._waiting: list[tuple[ast.AST, Scope]] = []
         """The parts of the source that are still to be visited."""
-        self._guessed: list[tuple[ast.AST, Scope]] = []
-        """The methods that the user's code may call, although the source does not show the class of the object."""
-        self._left: set[tuple[type, str]] = set()
-        """The fields that the calls visited so far leave to their defaults, for the current user."""
-        self._assigned: set[str] = set()
-        """The names of the attributes that the current user sets."""
-        self._commands: dict[tuple[type, str], frozenset[str]] = {}
-        """For each field, the commands that clearly use its default."""
+        self._used: set[tuple[type, str]] = set()
+        """The fields whose default the code visited so far may use."""
 
     def findings(self) -> Iterator[Finding]:
         """Yield the defaults that are computed at the import, and the varying factories that a node may call.
@@ -136,26 +129,35 @@ class Search:
             if (record, each.name) not in self._factories
         }
         private = list(self._varying_private())
-        if self._factories or private or any(calls.values()):
-            self._find_users()
+        has_varying = self._factories or private or any(calls.values())
+        uses = self._uses(follows_put_off=True) if has_varying else {}
+        replayed = set().union(*self._uses(follows_put_off=False).values()) if has_varying else set()
         for record, name in private:
-            if user := self._users.get((record, name)):
-                yield Finding(f"{record.__name__}.{name}", "", user, True, self._commands_of(record, name))
+            user, commands = _users_of((record, name), uses)
+            if user:
+                yield Finding(f"{record.__name__}.{name}", "", user, needs_constant=True, commands=commands)
         for record, field in optional:
             call = calls.get((record, field.name), "")
-            user = self._users.get((record, field.name), "")
+            user, commands = _users_of((record, field.name), uses)
+            is_replayed = (record, field.name) in replayed
             if call and getattr(getattr(record, "__struct_config__", None), "omit_defaults", False):
                 user = user or "a call, by omit_defaults,"
+                commands |= self._commands_that_take(record)
+                is_replayed = True
             if call or (user and (record, field.name) in self._factories):
-                yield Finding(field_name(record, field), call, user, commands=self._commands_of(record, field.name))
+                yield Finding(field_name(record, field), call, user, commands=commands, is_replayed=is_replayed)
         for method in self._interface.commands:
             for name, default, scope in _argument_defaults(method.function):
                 if call := self._varying_call([(default, scope)]):
-                    own = frozenset({method.name})
-                    yield Finding(argument_name(method.name, name), call, "a call without it", commands=own)
+                    slot = argument_name(method.name, name)
+                    yield Finding(slot, call, "a call without it", commands=frozenset({method.name}), is_replayed=True)
 
-    def _commands_of(self, record: type, name: str) -> frozenset[str]:
-        return self._commands.get((record, name), frozenset())
+    def _commands_that_take(self, record: type) -> frozenset[str]:
+        return frozenset(
+            method.name
+            for method in self._interface.commands
+            if any(record in _records_in(type_info(each)) for each in method.annotations.values())
+        )
 
     def _varying_private(self) -> Iterator[tuple[type, str]]:
         """Yield the private attributes with a varying factory. It is not called, since it may open a connection."""
@@ -187,37 +189,24 @@ class Search:
 
     # -- which records a node makes ------------------------------------------------------------------------------------
 
-    def _find_users(self) -> None:
-        """Fill `_users` by visiting all code that the first state and each command may run."""
+    def _uses(self, *, follows_put_off: bool) -> _Uses:
+        """Visit all code that the first state and each command may run; return the defaults that each may use."""
         self._note_made(self._kind, {})
-        self._visit_all()
-        ever_assigned = set(self._assigned)
+        uses = {_FIRST_STATE: self._visit_all(follows_put_off=follows_put_off)}
         for method in self._interface.commands:
-            self._user = f"the command {method.name}"
             self._enter(method.function, self._kind)
-            for record, name in self._visit_all():
-                self._commands[record, name] = self._commands_of(record, name) | {method.name}
-            ever_assigned |= self._assigned
-        for name in ever_assigned:  # A command that reads this field of the state may never see its default.
-            self._commands.pop((self._kind, name), None)
+            uses[method.name] = self._visit_all(follows_put_off=follows_put_off)
+        return uses
 
-    def _visit_all(self) -> set[tuple[type, str]]:
-        """Visit the waiting code, and then the guessed code; return the fields whose default is clearly used."""
-        self._left.clear()
-        self._assigned.clear()
-        seen: set[tuple[ast.AST, int]] = set()
-        self._visit_waiting(seen)
-        left = set(self._left)
-        while self._guessed:
-            self._waiting += self._guessed
-            self._guessed.clear()
-            self._visit_waiting(seen)
-        return {(record, name) for record, name in left if name not in self._assigned}
-
-    def _visit_waiting(self, seen: set[tuple[ast.AST, int]]) -> None:
-        for node, scope in _each_once(self._waiting, seen):
-            self._assigned.update(_assigned_by(node))
-            self._waiting += [(each, scope) for each in self._visit(node, scope)]
+    def _visit_all(self, *, follows_put_off: bool) -> set[tuple[type, str]]:
+        """Visit the waiting code; return and reset `_used`."""
+        for node, scope in _each_once(self._waiting, set()):
+            is_skipped = not follows_put_off and _is_put_off(node, scope)
+            parts = ast.iter_child_nodes(node) if is_skipped else self._visit(node, scope)
+            self._waiting += [(each, scope) for each in parts]
+        used = self._used
+        self._used = set()
+        return used
 
     def _visit(self, node: ast.AST, scope: Scope) -> list[ast.AST]:
         """Note the record that a node of the source makes, or the code that it names; return its parts that may run."""
@@ -228,11 +217,7 @@ class Search:
             word = _last_word(node.func)
             made = scope.object_of(getattr(node.func, "value", None) if word in _CONSTRUCTS else node.func)
             if self._is_record(made):
-                given = self._given(made, node, scope)
-                self._note_made(made, given)
-                if word not in _CONSTRUCTS and _shows_all_fields(made, node):
-                    names = (*(each.name for each in self._records[made]), *models.private_factories(made))
-                    self._left.update((made, name) for name in names if name not in given)
+                self._note_made(made, self._given(made, node, scope))
                 return parts[1:]  # The arguments, without the class itself.
         else:
             made = base if _last_word(node) in _CONSTRUCTS else named
@@ -240,12 +225,12 @@ class Search:
                 if _last_word(node) != "self":  # Something else calls the class, as in msgspec.convert(data, Order).
                     self._note_made(made, {"**": set()}, converts=True)
                 return []
-        if isinstance(node, ast.Attribute) and base is self._kind:
-            self._left.add((base, node.attr))
+        if isinstance(node, ast.Attribute) and (base is None or base is self._kind):
+            self._used.add((self._kind, node.attr))
         self._enter(named, base)
         if isinstance(node, ast.Attribute) and base is None:  # The object is unknown, so it may be of any record.
             for record in self._records:
-                self._guessed += self._own_body(inspect.getattr_static(record, node.attr, None), record)
+                self._enter(inspect.getattr_static(record, node.attr, None), record)
         self._waiting += [each for each in scope.origins(node) if self._is_own(each[1].module)]
         if isinstance(base, type):
             return []
@@ -257,17 +242,12 @@ class Search:
 
     def _enter(self, function: Any, owner: Any) -> None:
         """Queue the body of a user's function or class for a visit; `owner` is the class of a method."""
-        self._waiting += self._own_body(function, owner)
-
-    def _own_body(self, function: Any, owner: Any) -> list[tuple[ast.AST, Scope]]:
-        """Return the body of a user's function or class in a list, which is empty for anything else."""
         function = function.fget if isinstance(function, property) else function
         function = function.__func__ if isinstance(function, classmethod | staticmethod) else function
         is_own = callable(function) and self._is_own(inspect.getmodule(function))
         if is_own and (scope := scope_of(inspect.unwrap(function))):
             scope.known.update(self=owner, cls=owner)
-            return [(scope.nodes[0], scope)]
-        return []
+            self._waiting.append((scope.nodes[0], scope))
 
     def _note_made(self, record: type, given: dict[str, set[str] | None], *, converts: bool = False) -> None:
         """Note the defaults that a new record uses, and those of the inner records that it creates from dicts.
@@ -278,16 +258,15 @@ class Search:
             for name, member in vars(base).items():
                 if name in ("__post_init__", "__attrs_post_init__", "model_post_init", "__init__"):
                     self._enter(member, record)
-        for name in models.private_factories(record):
-            self._users.setdefault((record, name), self._user)
+        self._used.update((record, name) for name in models.private_factories(record))
         for field in self._records[record]:
             if field.name not in given:
-                self._users.setdefault((record, field.name), self._user)
+                self._used.add((record, field.name))
                 self._waiting += _written_defaults(record, field.name)
             keys = given.get(field.name, given.get("**"))
             if keys is not None and (converts or models.validates(record)):
                 for inner, fields in _records_in(field.type).items():
-                    self._users = {(inner, e.name): self._user for e in fields if e.name not in keys} | self._users
+                    self._used.update((inner, each.name) for each in fields if each.name not in keys)
 
     def _given(self, record: type, call: ast.Call, scope: Scope) -> dict[str, set[str] | None]:
         """Return the fields that a constructor call passes to a record, in the format of `_keys`."""
@@ -361,25 +340,23 @@ def _each_once(waiting: list[tuple[ast.AST, Scope]], seen: set[tuple[ast.AST, in
             yield node, scope
 
 
-def _shows_all_fields(record: type, call: ast.Call) -> bool:
-    """Return whether the arguments of a constructor call are all that the record gets."""
-    is_spread = any(isinstance(each, ast.Starred) for each in call.args) or any(not each.arg for each in call.keywords)
-    has_own_init = any(_body_of(vars(each).get("__init__")) for each in record.__mro__ if not _is_library(each))
-    return not (is_spread or has_own_init or models.prepares_input(record))
+def _users_of(field: tuple[type, str], uses: _Uses) -> tuple[str, frozenset[str]]:
+    """Return the first user of a field's default in words, or "", and all commands among its users."""
+    users = [user for user, fields in uses.items() if field in fields]
+    commands = frozenset(users) - {_FIRST_STATE}
+    return next((f"the command {each}" if each in commands else each for each in users), ""), commands
 
 
-def _is_library(kind: type) -> bool:
-    return kind.__module__.partition(".")[0] in ("pydantic", "sqlmodel")
-
-
-def _assigned_by(node: ast.AST) -> Iterator[str]:
-    """Yield the names of the attributes that a node of the source may set."""
-    if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
-        yield node.attr
-    elif isinstance(node, ast.Call) and _last_word(node.func) in _SETS:
-        for each in ast.walk(node):
-            if isinstance(each, ast.keyword | ast.Constant):
-                yield str(each.arg if isinstance(each, ast.keyword) else each.value)
+def _is_put_off(node: ast.AST, scope: Scope) -> bool:
+    """Return whether a dotted name, or the one that is called, leads through a `deferred.is_put_off` import."""
+    match node:
+        case ast.Name(name):
+            return deferred.is_put_off(scope.module, name)
+        case ast.Attribute(base, name):
+            return deferred.is_put_off(scope.object_of(base), name) or _is_put_off(base, scope)
+        case ast.Call(called):
+            return _is_put_off(called, scope)
+    return False
 
 
 def _records_in(info: types.Type) -> dict[type, tuple[types.Field, ...]]:
