@@ -11,6 +11,7 @@
    Clients and nodes use both.
 5. `offer`: derives the schema of a class, in the words of `names`. With `narrowing` and `defaults` it checks whether a
    changed class is compatible. `unsteady` finds defaults that vary, in the `source` of the class.
+   `flaws` finds the other mistakes that are refused only in what is new to the cluster, with the help of `generics`.
 6. `adapter`: the `StateMachine` that a node makes of the class. `snapshots` has the format of its snapshots,
    `query_time` notices queries that read the time, `default_dicts` undoes their reads of missing keys, and
    `flat_warning` collects its warnings.

@@ -21,6 +21,7 @@ from zraft.machines.replicated.annotations import Records, default_kinds, defaul
 from zraft.machines.replicated.answers import annotations_in
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.family import subclasses_of
+from zraft.machines.replicated.flaws import flaws_of
 from zraft.machines.replicated.interface import interface_of
 from zraft.machines.replicated.kept import kept_records
 from zraft.machines.replicated.names import (
@@ -47,7 +48,7 @@ class Offer:
     """The schema that this node's version of a class supports, with the subclasses imported so far."""
 
     warnings: list[str]
-    """A text for each default that varies and may do harm, with the fix."""
+    """A text for each flaw, and each default that varies and may do harm, with the fix."""
 
     def __init__(self, kind: type[Replicated]) -> None:
         self._kind = kind
@@ -106,6 +107,12 @@ class Offer:
         except Exception as error:  # noqa: BLE001 - inspecting a lazy proxy may raise; the class must still load
             self._unsteady = []
             self.warnings = [f"was not searched for defaults that vary: {describe_error(error)}"]
+        try:
+            self._flaws = flaws_of(kind)
+            self.warnings += [each.warning for each in self._flaws]
+        except Exception as error:  # noqa: BLE001 - a class that earlier versions accepted must still load
+            self._flaws = []
+            self.warnings.append(f"was not searched for flaws in its types: {describe_error(error)}")
         further.update(each.name + AS_VARYING for each in self._unsteady if each.call)
         extras = tuple(sorted(further - names - details))
 
@@ -233,6 +240,17 @@ class Offer:
         named = self.schema.names + (self.schema.details if EXACT in enabled.details else ())
         new = set(named) - enabled.all_names
         return [each for each in used if each.name in new]
+
+    def refusals(self, enabled: Schema | None) -> list[str]:
+        """Return, with the fix, why a cluster with the `enabled` schema, or with none, does not enable this class."""
+        flaws = self._flaws
+        if enabled is not None and flaws:
+            # An older schema lacks whole groups of names, although its data has those parts.
+            named = self.schema.names + (self.schema.details if EXACT in enabled.details else ())
+            named += self.schema.extras if GRAPHS in enabled.extras else ()
+            new = set(named) - enabled.all_names
+            flaws = [each for each in flaws if each.names <= new]
+        return [each.refusal for each in self.refused_defaults(enabled)] + [each.refusal for each in flaws]
 
     def lost_defaults(self, schema: Schema, before: Schema) -> list[str]:
         """Return the defaults of `schema` that vary in this class, although a replay from `before` may use them.

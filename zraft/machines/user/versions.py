@@ -167,8 +167,12 @@ class OwnMachines:
         return self.classes[name].offer.replayed if name in self.classes else set()
 
     def refused_defaults(self, name: str) -> list[Finding]:
-        """Return the varying defaults for which a leader does not enable its class; see `Offer.refused_defaults`."""
+        """Return the varying defaults whose commands a leader refuses; see `Offer.refused_defaults`."""
         return self.classes[name].offer.refused_defaults(self.enabled.get(name)) if name in self.classes else []
+
+    def refusals(self, name: str) -> list[str]:
+        """Return why a leader does not enable its class; see `Offer.refusals`."""
+        return self.classes[name].offer.refusals(self.enabled.get(name)) if name in self.classes else []
 
     def waits(self, name: str, level: int) -> bool:
         """Return whether `name` is a user's machine that is not enabled at `level`, or is unknown on this node."""
@@ -260,7 +264,7 @@ class OwnMachines:
             check_additions(name, machine, known.get(name, Schema()))
 
     def warnings(self) -> list[str]:
-        """Return which classes hold values that do not come back the same, or have defaults that vary."""
+        """Return which classes hold values that do not come back the same, or have flaws or defaults that vary."""
         texts = [
             (name, each.text)
             for name, own in self.classes.items()
@@ -305,8 +309,8 @@ def check_for_new_cluster(name: str, machine: StateMachine) -> None:
     """Raise `UnfitMachine` if a cluster without data would refuse a machine."""
     if is_adapter(machine):
         check_additions(name, machine, Schema())
-        if refused := machine.offer.refused_defaults(None):
-            raise UnfitMachine(*(f"the state machine {name} {each.refusal}" for each in refused))
+        if refused := machine.offer.refusals(None):
+            raise UnfitMachine(*(f"the state machine {name} {each}" for each in refused))
 
 
 def _machine_of(entry: Entry) -> str:

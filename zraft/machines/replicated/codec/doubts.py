@@ -69,8 +69,13 @@ def is_frozen(value: Any, depth: int = 0) -> bool:
     if layout is None and not isinstance(value, tuple):
         return kind.__hash__ is not None  # A hashable value counts as immutable.
     if layout is not None:
-        options = getattr(kind, "__struct_config__", None) or getattr(kind, "__dataclass_params__", None)
-        if not (getattr(options, "frozen", False) or getattr(kind, "model_config", {}).get("frozen")):
+        if not is_frozen_class(kind):
             return False
         value = [getattr(value, name, None) for name in layout.fields.values()]
     return depth < _DEPTH_MAX and all(is_frozen(each, depth + 1) for each in value)
+
+
+def is_frozen_class(kind: type) -> bool:
+    """Return whether a Struct, dataclass or model is declared as frozen."""
+    options = getattr(kind, "__struct_config__", None) or getattr(kind, "__dataclass_params__", None)
+    return bool(getattr(options, "frozen", False) or getattr(kind, "model_config", {}).get("frozen"))
