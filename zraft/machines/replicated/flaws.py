@@ -5,7 +5,7 @@ Earlier versions accepted them, so a class with a flaw must load, and run as it 
 
 import inspect
 from annotationlib import type_repr
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import Any, NamedTuple, get_origin
 
 from msgspec import inspect as types
@@ -50,26 +50,34 @@ class _Slot(NamedTuple):
     """What a message calls it."""
 
 
-def flaws_of(kind: type[Replicated]) -> list[Flaw]:
-    """Return the flaws of a valid class, and of the records that it names."""
+_NOWHERE = _Slot("", "")
+
+
+def flaws_of(kind: type[Replicated], kept: Container[type]) -> list[Flaw]:
+    """Return the flaws of a valid class, and of the records that it names. `kept` has those that `Any` keeps."""
+    found = [flaw for slot, record in _stored_records(kind, kept) for flaw in _stale_caches(slot, record)]
     seen = set[Any]()
-    parts = list(_parts(_Slot("", kind.__name__), type_info(kind), seen))
-    # Only the state keeps a record, and its cache, from one call to the next.
-    found = [flaw for slot, part in parts if _is_record(part) for flaw in _stale_caches(slot, part)]
-    for slot, annotation in _signatures(kind):
+    for root, annotation in [(_NOWHERE, kind), *_signatures(kind)]:
         if (meant := generics.corrected(annotation)) is not None:
-            found.append(_misread(slot, meant))
-        parts += _parts(slot, type_info(annotation), seen)
-    for slot, part in parts:
-        if isinstance(part, types.FrozenDictType):
-            text = f"has the type frozendict in {slot.place}, which no snapshot can hold; write dict"
-            found.append(Flaw(frozenset({slot.name}), text, _KEEP_TYPE))
-        elif hasattr(part, "fields"):
-            wrong = generics.corrected_fields(part)
-            found += [
-                _misread(_slot_of(each, part, slot), wrong[each.name]) for each in part.fields if each.name in wrong
-            ]
+            found.append(_misread(root, meant))
+        for slot, part in _parts(root, type_info(annotation), seen):
+            if isinstance(part, types.FrozenDictType):
+                text = f"has the type frozendict in {slot.place}, which no snapshot can hold; write dict"
+                found.append(Flaw(frozenset({slot.name}), text, _KEEP_TYPE))
+            elif hasattr(part, "fields"):
+                found += (_misread(_slot_of(each, part, slot), meant) for each, meant in generics.misread_fields(part))
     return list(dict.fromkeys(found))
+
+
+def _stored_records(kind: type[Replicated], kept: Container[type]) -> list[tuple[_Slot, Any]]:
+    """Return the records that the state names, and those in the commands' annotations that it can keep under `Any`."""
+    seen = set[Any]()
+    parts = list(_parts(_NOWHERE, type_info(kind), seen))
+    if any(is_any(part) for _, part in parts):
+        for annotation in interface_of(kind).annotations:
+            passed = _parts(_NOWHERE, type_info(annotation), seen)
+            parts += ((slot, part) for slot, part in passed if _is_record(part) and _class_of(part) in kept)
+    return [(slot, part) for slot, part in parts if _is_record(part)]
 
 
 def _signatures(kind: type[Replicated]) -> Iterator[tuple[_Slot, Any]]:
@@ -171,5 +179,5 @@ def _can_change(info: types.Type) -> bool:
     """Return whether a value of a type, or anything within it, may change."""
     return any(
         isinstance(part, _MUTABLE) or is_any(part) or (_is_record(part) and _can_be_set(_class_of(part)))
-        for _, part in _parts(_Slot("", ""), info, set())
+        for _, part in _parts(_NOWHERE, info, set())
     )

@@ -27,30 +27,38 @@ def corrected(annotation: Any) -> Any:
     return None if meant == annotation or _is_same(type_info(annotation), type_info(meant), set()) else meant
 
 
-def corrected_fields(record: Any) -> dict[str, Any]:
-    """Return `corrected` for the fields in the description of a record, NamedTuple or TypedDict, by name."""
-    kind = get_origin(record.cls) or record.cls
-    if models.is_model(kind):  # pydantic has filled in the parameters that were given.
-        own = {each: each for each in kind.__pydantic_generic_metadata__["parameters"]}
-        written = {name: each.annotation for name, each in models.declared(kind).items()}
-        meant = {name: _meant(each, own) for name, each in written.items()}
-        read = {name: type_info(each) for name, each in written.items() if each != meant[name]}
-    else:
-        try:
-            written = typing.get_type_hints(kind, include_extras=True)
-        except ANNOTATION_ERRORS:  # An annotation that is no field is at fault, since `checks` accepts the class.
-            return {}
-        parameters = getattr(kind, "__parameters__", ())
-        scopes = dict(_scopes(kind, _bound(parameters, get_args(record.cls) or parameters)))
-        # A TypedDict has copies of the annotations of its bases, which are not in its MRO.
-        owners = scopes if isinstance(record, types.TypedDictType) else reversed(kind.__mro__)
-        scope_of = {name: scopes.get(owner, {}) for owner in owners for name in annotations_of(owner)}
-        fields = [each for each in record.fields if each.name in written]
-        meant = {each.name: _meant(written[each.name], scope_of[each.name]) for each in fields}
-        read = {
-            each.name: each.type for each in fields if scope_of[each.name] or meant[each.name] != written[each.name]
-        }
-    return {name: meant[name] for name, each in read.items() if not _is_same(each, type_info(meant[name]), set())}
+def misread_fields(record: Any) -> Iterator[tuple[types.Field, Any]]:
+    """Yield the fields of a record, NamedTuple or TypedDict that msgspec reads wrongly, each with what it means."""
+    is_model = models.is_model(record.cls)
+    annotations = _model_annotations(record.cls) if is_model else _class_annotations(record.cls)
+    for field in record.fields:
+        written, scope = annotations.get(field.name, (Any, {}))
+        meant = _meant(written, scope)
+        if scope or meant != written:
+            read = type_info(written) if is_model else field.type  # A model's field may have gained None.
+            if not _is_same(read, type_info(meant), set()):
+                yield field, meant
+
+
+def _model_annotations(model: Any) -> dict[str, tuple[Any, _Scope]]:
+    """Return each annotation of a model with its scope. pydantic has filled in the parameters that were given."""
+    scope = {each: each for each in model.__pydantic_generic_metadata__["parameters"]}
+    return {name: (each.annotation, scope) for name, each in models.declared(model).items()}
+
+
+def _class_annotations(generic: Any) -> dict[str, tuple[Any, _Scope]]:
+    """Return each annotation of a class, which may have type arguments, with the scope of the base that has it."""
+    kind = get_origin(generic) or generic
+    try:
+        written = typing.get_type_hints(kind, include_extras=True)
+    except ANNOTATION_ERRORS:  # An annotation that is no field is at fault, since `checks` accepts the class.
+        return {}
+    parameters = _parameters_of(kind)
+    scopes = dict(_scopes(kind, _bound(parameters, get_args(generic) or parameters)))
+    # A TypedDict has copies of the annotations of its bases, which are not in its MRO.
+    owners = scopes if issubclass(kind, dict) else reversed(kind.__mro__)
+    scope_of = {name: scopes.get(owner, {}) for owner in owners for name in annotations_of(owner)}
+    return {name: (each, scope_of[name]) for name, each in written.items()}
 
 
 def _scopes(kind: type, scope: _Scope) -> Iterator[tuple[type, _Scope]]:
@@ -71,17 +79,20 @@ def _meant(annotation: Any, scope: _Scope) -> Any:
         return scope.get(annotation, annotation)
     if origin is Annotated:
         return Annotated[_meant(given[0], scope), *given[1:]]
-    if origin in _QUALIFIERS and given:
-        return _meant(given[0], scope)
-    if isinstance(annotation, typing.NewType):
-        return _meant(annotation.__supertype__, scope)
+    if isinstance(annotation, typing.NewType) or (origin in _QUALIFIERS and given):
+        return _meant(given[0] if given else annotation.__supertype__, scope)
     if origin is Literal or models.meant_by(origin) is not origin:
         return annotation
+    return _meant_model(origin, scope) if models.is_model(origin) else _meant_generic(annotation, scope)
+
+
+def _meant_generic(annotation: Any, scope: _Scope) -> Any:
+    """Return `_meant` for an alias, a union or a class."""
+    origin = get_origin(annotation) or annotation
+    given = get_args(annotation)
     if type(origin).__name__ == "TypeAliasType":
         parameters = origin.__type_params__
         return _meant(origin.__value__, _bound(parameters, _arguments(parameters, given, scope)))
-    if models.is_model(origin):
-        return _meant_model(origin, scope)
     parameters = _parameters_of(origin)
     if not (given or any(each.has_default() for each in parameters)):
         return annotation

@@ -108,7 +108,7 @@ class Offer:
             self._unsteady = []
             self.warnings = [f"was not searched for defaults that vary: {describe_error(error)}"]
         try:
-            self._flaws = flaws_of(kind)
+            self._flaws = flaws_of(kind, {each.kind for each in self.kept.values()})
             self.warnings += [each.warning for each in self._flaws]
         except Exception as error:  # noqa: BLE001 - a class that earlier versions accepted must still load
             self._flaws = []
