@@ -9,7 +9,7 @@ import pytest
 
 import zraft
 from tests.replicated.changing import Changing
-from zraft.errors import InvalidRequest, UnfitMachine
+from zraft.errors import InvalidRequest, StorageError, UnfitMachine
 from zraft.machines.replicated.offer import Offer
 
 pytestmark = pytest.mark.medium
@@ -44,6 +44,7 @@ class Shop(zraft.Replicated):
         return self.calls
     @zraft.{mark}
     def show(self, {argument}) -> {result}:
+        {body}
         return repr(locals().get("value"))
 """
 BILL = """
@@ -65,9 +66,10 @@ def shop(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(tmp_path)
     names = []
 
-    def load(more="", *, held="", value="", result="str", mark="command"):
+    def load(more="", *, held="", value="", result="str", mark="command", body=""):
         state = held and f"held: dict[str, {held}] = {{}}"
-        source = SHOP.format(state=state, argument=value and f"value: {value} = None", result=result, mark=mark)
+        argument = value and f"value: {value} = None"
+        source = SHOP.format(state=state, argument=argument, result=result, mark=mark, body=body)
         names.append(f"flawed{next(NUMBERS)}")
         (tmp_path / f"{names[-1]}.py").write_text(HEAD + more + source)
         importlib.invalidate_caches()
@@ -136,6 +138,16 @@ def test_cache_on_a_subclass_is_refused(shop):
 )
 def test_cache_on_a_record_that_cannot_change_is_accepted(shop, more):
     assert zraft.testing.machine(shop(more, held="Bill")).count() == 1
+
+
+def test_cache_on_a_record_that_a_command_can_store_under_any_is_refused(shop):
+    assert "Bill.total" in refusal(shop(bill(), held="Any", value="Bill"))
+
+
+def test_cache_on_a_record_that_no_annotation_names_fails_a_test_once_it_is_filled(shop):
+    kind = shop(bill(), held="Any", body="self.held.setdefault('a', Bill(1)).total")
+    with pytest.raises(StorageError, match="cached_property"):
+        zraft.testing.machine(kind).show()
 
 
 def test_cache_on_a_record_outside_the_state_is_accepted(shop):
@@ -286,6 +298,6 @@ def test_subclass_that_an_old_schema_could_not_name_is_not_new(shop):
 
 
 def test_class_loads_although_the_search_for_flaws_fails(shop, monkeypatch):
-    monkeypatch.setattr("zraft.machines.replicated.offer.flaws_of", lambda _: 1 / 0)
+    monkeypatch.setattr("zraft.machines.replicated.offer.flaws_of", lambda *_: 1 / 0)
     (warning,) = Offer(shop()).warnings
     assert "not searched for flaws" in warning and "ZeroDivisionError" in warning

@@ -28,7 +28,7 @@ from tests.replicated.changing import Changing
 from tests.replicated.holders import AT, as_released, call, holder, holding, restarted
 from tests.replicated.likeness import picture
 from zraft import OrderedSet
-from zraft.errors import ConfigError, InvalidRequest, MachineFailed, StorageError, UnfitMachine, WrongArgument
+from zraft.errors import ConfigError, InvalidRequest, MachineFailed, UnfitMachine, WrongArgument
 from zraft.machines.replicated import shell
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.codec import scalars
@@ -268,7 +268,7 @@ def test_what_a_restart_makes_anew_is_a_warning(derive, later, words):
 
 
 @pytest.mark.parametrize("is_frozen", [False, True])
-def test_cache_that_may_become_stale_is_a_warning_and_fails_a_test(is_frozen):
+def test_cache_that_may_become_stale_is_a_warning(is_frozen):
     kind = dataclasses.make_dataclass(
         "A", [("n", int)], frozen=is_frozen, namespace={"twice": functools.cached_property(lambda self: 2 * self.n)}
     )
@@ -284,7 +284,6 @@ def test_cache_that_may_become_stale_is_a_warning_and_fails_a_test(is_frozen):
     call(node := Adapter(Own), "add")
     node.snapshot()
     assert ("the cached_property in Own.held.twice" in node.doubt_warning.text) != is_frozen
-    assert isinstance(zraft.testing.machine(Own).add.submit().exception(), StorageError) != is_frozen
 
 
 def test_leader_refuses_a_zone_that_it_lacks_and_another_node_stops(monkeypatch):

@@ -122,15 +122,14 @@ def _meant_model(model: Any, scope: _Scope) -> Any:
 
 
 def _mentions(annotation: Any, parameter: Any) -> bool:
-    inner = (
-        annotation.__pydantic_generic_metadata__["parameters"] if models.is_model(annotation) else get_args(annotation)
-    )
+    is_model = models.is_model(annotation)
+    inner = annotation.__pydantic_generic_metadata__["parameters"] if is_model else get_args(annotation)
     return annotation is parameter or any(_mentions(each, parameter) for each in inner)
 
 
 def _parameters_of(kind: Any) -> tuple[Any, ...]:
     """Return the type parameters of a generic class; none for anything else."""
-    return vars(kind).get("__parameters__", ()) if isinstance(kind, type) and issubclass(kind, typing.Generic) else ()  # type: ignore[arg-type]
+    return tuple(kind.__parameters__) if typing.Generic in getattr(kind, "__mro__", ())[1:] else ()
 
 
 def _arguments(parameters: tuple[Any, ...], given: Iterable[Any], scope: _Scope) -> tuple[Any, ...]:
