@@ -34,6 +34,11 @@ class User:
     friend: User | None = None
 
 
+@dataclasses.dataclass
+class Box[Item]:
+    items: list[Item]
+
+
 class Packed(msgspec.Struct):
     login: Login
 
@@ -63,6 +68,7 @@ class Counted(pydantic.BaseModel):
         (User | Login | None, str),
         (Packed | int, Packed),
         (Row, Row),
+        (Box[Login], lambda text: Box([text])),
         (Keyed | None, lambda text: {"login": text}),
         (tuple[int, Packed], lambda text: (1, Packed(text))),
         (deque[Packed], lambda text: deque([Packed(text)], 3)),
@@ -74,7 +80,7 @@ def test_validator_changes_or_refuses_a_value_wherever_it_is(hint, make):
     node = holding(hint)
     given = make("ANN")
     answer = call(node, "echo", given)
-    assert (answer, type(answer)) == (make("ann"), type(given))
+    assert repr(answer) == repr(make("ann"))
     assert given == make("ANN")
     with pytest.raises(WrongArgument, match=r"no shouting - at `value`$"):
         call(node, "echo", make("ANN!"))
@@ -99,6 +105,18 @@ def test_argument_is_stored_as_pydantic_leaves_it(hint, given, stored):
 )
 def test_marker_is_checked_and_conversion_stays_strict(hint, given):
     with pytest.raises(WrongArgument):
+        call(holding(hint), "echo", given)
+
+
+@dataclasses.dataclass
+class Chain:
+    size: pydantic.PositiveInt
+    rest: Chain | None = None
+
+
+@pytest.mark.parametrize(("hint", "given"), [(Box[pydantic.PositiveInt], Box([0])), (Chain, Chain(1, Chain(0)))])
+def test_limit_that_a_schema_cannot_hold_is_checked_by_the_client(hint, given):
+    with pytest.raises(WrongArgument, match="greater than 0"):
         call(holding(hint), "echo", given)
 
 

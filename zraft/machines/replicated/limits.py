@@ -69,7 +69,12 @@ class Reader:
         self._is_recursive = False
         self._parts: dict[type, dict[str, list[Member]] | None] = {}
         """The `Member.parts` of each class with fields so far; None while they are being read."""
+        self._type_arguments: list[Any] = []
+        """Those of generic records. Their limits are not among the `members`, so only a client checks them."""
         members = self._members(annotation, self._limits_in([default]))
+        for each in self._type_arguments:  # The list may grow meanwhile.
+            is_limited = _has_limits(self._members(each, {}))
+            self._has_validator |= is_limited
         self.members = members if _has_limits(members) else []
         self.is_complete = not (self._has_validator or (self._is_recursive and self.members))
         """Whether `members` has all that pydantic would check."""
@@ -109,6 +114,7 @@ class Reader:
             self._parts[kind] = None
             self._parts[kind] = self._limited(field_annotations(kind))
         self._is_recursive |= self._parts[kind] is None
+        self._type_arguments += arguments
         return Member(_name_of(kind), [], text, self._parts[kind] or {}, is_record)
 
     def _limited(self, annotations: dict[str, Any]) -> dict[str, list[Member]]:

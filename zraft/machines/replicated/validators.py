@@ -51,7 +51,7 @@ class Validator:
     def _function_for(self, annotation: Any) -> _Validate:
         import pydantic  # noqa: PLC0415 - not lazy; see `models`
 
-        if limits.Reader(annotation, None).is_complete:
+        if (reader := limits.Reader(annotation, None)).is_complete and not reader.members:
             return _unchanged
         if not any(map(_is_foreign, _parts(annotation))):
             return pydantic.TypeAdapter(annotation).validate_python
@@ -63,19 +63,20 @@ class Validator:
             return pydantic.TypeAdapter(Annotated[Any, inside, *extras]).validate_python
         if get_origin(annotation) in (Union, UnionType):
             return partial(self._member, get_args(annotation))
-        return partial(self._fields if _has_fields(_class_of(annotation)) else self._items, annotation)
+        if _has_fields(_class_of(annotation)):
+            return partial(self._fields, annotation, cache(partial(_field_annotations, annotation)))
+        return partial(self._items, annotation)
 
     def _member(self, members: tuple[Any, ...], value: Any) -> Any:
         """Validate a value by the member of a union that has its class."""
         fitting = (each for each in members if isinstance(value, _class_of(each, runtime=True)))
         return self._apply(next(fitting, Any), value)
 
-    def _fields(self, annotation: Any, value: Any) -> Any:
+    def _fields(self, annotation: Any, fields_of: Callable[[Any], dict[str, Any]], value: Any) -> Any:
         """Return a record, NamedTuple or TypedDict with validated fields; a copy, if any of them changes."""
         is_dict = isinstance(value, dict)
         changed = {}
-        kind: Any = _class_of(annotation) if is_dict else type(value)
-        for name, each in _field_annotations(kind).items():
+        for name, each in fields_of(_class_of(annotation) if is_dict else type(value)).items():
             given = value.get(name, msgspec.UNSET) if is_dict else getattr(value, name, msgspec.UNSET)
             if given is not msgspec.UNSET and (result := self._apply(each, given)) is not given:
                 changed[name] = result
@@ -155,6 +156,14 @@ def _has_fields(kind: Any) -> bool:
     return layout_of(kind) is not None or hasattr(kind, "_fields") or hasattr(kind, "__required_keys__")
 
 
-@cache
-def _field_annotations(kind: type) -> dict[str, Any]:
-    return {step.removeprefix("."): each for step, each in limits.field_annotations(kind).items()}
+def _field_annotations(annotation: Any, kind: type) -> dict[str, Any]:
+    """Return the fields of the annotated class or its subclass `kind`, with the annotation's type arguments."""
+    given = dict(zip(getattr(get_origin(annotation), "__parameters__", ()), get_args(annotation), strict=False))
+
+    def filled(field: Any) -> Any:
+        if isinstance(field, typing.TypeVar):
+            return given.get(field, Any)
+        parameters = getattr(field, "__parameters__", ()) if get_origin(field) else ()
+        return field[tuple(map(filled, parameters))] if parameters else field
+
+    return {step.removeprefix("."): filled(each) for step, each in limits.field_annotations(kind).items()}
