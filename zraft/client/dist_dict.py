@@ -331,8 +331,7 @@ class DistDict(MutableMapping[str, Any]):
         suspects = set(filter(may_be_in_queue, names)) if self._prefix else set()
         if not suspects:
             return names
-        found = self._kv.read(Range(*span(self._prefix, None, prefix=True), keys_only=True))
-        candidates = candidates_among(self._kv, (entry for entry in found.entries if entry.key in suspects))
+        candidates = self._candidates([entry for entry in self._kv.list(self._prefix) if entry.key in suspects])
         return [name for name in names if name not in candidates]
 
     def _delete_prefix(self) -> int | None:
