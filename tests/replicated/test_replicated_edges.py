@@ -226,5 +226,5 @@ def test_profiler_of_a_factory_notes_clocks_and_the_environment(monkeypatch, mod
     described = types.Field(
         "a", "a", types.AnyType(), False, default_factory=lambda: profilers[0](frame, event, function)
     )
-    assert defaults._calls_clock(described) is calls_clock
+    assert bool(defaults._readings(described)) is calls_clock
     assert profilers[1:] == [None]
