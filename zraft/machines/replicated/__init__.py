@@ -20,7 +20,7 @@
 Terms that all of these use:
 
 * A *record* is an object with named fields: a Struct, a dataclass, or a model of pydantic or attrs.
-* A record is *flattened* if it is stored as a plain dict, because neither an annotation nor the machine's module names
+* A record is *flattened* if it is stored as a plain dict, because neither an annotation nor a module of the user names
   its class.
 * A *schema* lists the commands, fields and types of a class as short phrases; see `zraft.machines.schemas`. Each node
   offers the schema of its own class, and the cluster *enables* what all nodes offer.

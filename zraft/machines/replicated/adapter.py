@@ -14,7 +14,7 @@ Terms:
 * A *graph* is the exact codec's format since zraft 0.12, in which a large shared object is written only once.
 * A *shape* is a compiled annotation. A *root* is a top-level value to encode, with its name and its shape.
 * A *record* is a Struct, dataclass or model. It is *flattened* if it is stored as a dict, for lack of an annotation.
-  It is *kept* if the state has it under `Any`, and the machine's module has its class on all nodes.
+  It is *kept* if the state has it under `Any`, and the user's own modules have its class on all nodes.
 * A *doubt* is an iterator, function or cache, of which the codec cannot tell whether it round-trips.
 """
 

@@ -8,7 +8,7 @@ types is split by type. Columns follow each other breadth first, so nothing recu
 
 **Classes.** A column names its built-in type itself. A user's class comes only from the annotation of the place: the
 annotated class, or one of its subclasses by name. So received data imports nothing. Under `Any`, a snapshot names the
-classes that the machine's module has. Any other record is *flattened* to a dict, which the caller reports as a warning.
+classes that the user's modules have. Any other record is *flattened* to a dict, which the caller reports as a warning.
 
 **Shared objects** are written at each of their places, and `Links` say which of the copies are one object. Digests
 ignore the links, since these can differ between healthy nodes: two fields that refer to the same constant of a module
