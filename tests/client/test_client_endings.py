@@ -74,9 +74,9 @@ def test_close_gives_back_a_lock_behind_many_calls(cluster: FakeStore, connect, 
     client = connect()
     assert client.lock("job", 600).acquire()
     cluster.behaviour = lambda _, __, batch: SWALLOW if batch and b"slow" in batch.commands[0] else SERVE
-    with pytest.raises(KeyError), client:
+    with pytest.raises(KeyboardInterrupt), client:
         puts = [client.kv.submit_put("slow", b"") for _ in range(3_000)]
-        raise KeyError
+        raise KeyboardInterrupt
     assert left(cluster) == (0, 0) and all(put.exception(0) for put in puts)
     assert "3000 commands that have no answer yet fail" in caplog.text
 
