@@ -61,6 +61,9 @@ class Validator:
             inner, *extras = get_args(annotation)
             inside = pydantic.AfterValidator(lambda value: self._apply(inner, value))
             return pydantic.TypeAdapter(Annotated[Any, inside, *extras]).validate_python
+        return self._taking_apart(annotation)
+
+    def _taking_apart(self, annotation: Any) -> _Validate:
         if get_origin(annotation) in (Union, UnionType):
             return partial(self._member, get_args(annotation))
         if _has_fields(_class_of(annotation)):
