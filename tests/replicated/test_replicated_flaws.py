@@ -151,7 +151,8 @@ def test_cache_on_a_record_that_no_annotation_names_fails_a_test_once_it_is_fill
 
 
 def test_cache_on_a_record_outside_the_state_is_accepted(shop):
-    assert zraft.testing.machine(shop(bill(), value="Bill")).show({"price": 1}) == "Bill(price=1)"
+    kind = shop(bill(fields="price: Any"), value="Bill")
+    assert zraft.testing.machine(kind).show({"price": 1}) == "Bill(price=1)"
 
 
 @pytest.mark.parametrize(
@@ -179,6 +180,7 @@ def test_frozendict_is_refused(shop, options, place):
         ("", "Table[Literal['a'], Literal['b']]", "show", "dict[Literal['b'], Literal['a']]"),
         ("type Many[T = Item] = list[T]", "Many", "show", "list[Item]"),
         ("type Row[A, *Ts] = tuple[*Ts, A]", "Row[int, str, date]", "show", "tuple[str, date, int]"),
+        ("type Row[B, A] = tuple[A | int, B | int | str]", "Row[int, str]", "show", "tuple[str | int, int | str]"),
         ("type Boxes = list[Box]", "NewType('New', Boxes)", "show", "list[Box[Item]]"),
         ("class Row[T = Item](NamedTuple):\n    content: T", "Row", "show", "Row[Item]"),
         ("class Row[T = Item](TypedDict):\n    content: T\nclass Sub(Row): pass", "Sub", "Sub.content", "Item"),
@@ -286,6 +288,15 @@ def test_new_field_is_refused_if_it_lets_a_record_with_a_cache_change(shop, befo
     assert bool(Offer(shop(after, held="Bill")).refusals(Offer(shop(before, held="Bill")).schema)) == is_refused
 
 
+def test_new_record_without_fields_is_refused(shop):
+    assert Offer(shop(bill(fields="pass"), held="Bill")).refusals(Offer(shop()).schema)
+
+
+def test_new_argument_is_refused_although_an_old_field_has_the_same_row(shop):
+    row = "class Row(NamedTuple):\n    prices: frozendict"
+    assert Offer(shop(row, held="Row", value="Row")).refusals(Offer(shop(row, held="Row")).schema)
+
+
 def test_flaw_in_a_query_does_not_hold_back_a_change(shop):
     """No schema has the queries, so a running cluster cannot tell whether one is new."""
     old = Offer(shop(value="Box", mark="query"))
@@ -301,3 +312,12 @@ def test_class_loads_although_the_search_for_flaws_fails(shop, monkeypatch):
     monkeypatch.setattr("zraft.machines.replicated.offer.flaws_of", lambda *_: 1 / 0)
     (warning,) = Offer(shop()).warnings
     assert "not searched for flaws" in warning and "ZeroDivisionError" in warning
+
+
+@pytest.mark.parametrize("old_place", ["held", "value"])
+def test_cluster_with_a_misread_type_takes_the_fix_of_the_warning(shop, founded, old_place):
+    cluster = founded(shop(**{old_place: "Box"}))
+    assert "add a field or argument that does without this generic class" in cluster.warnings()[-1]
+    more = "@dataclass\nclass ItemBox:\n    content: Item"
+    cluster.change(shop(more, **{"held": "ItemBox", "value": "ItemBox"} | {old_place: "Box"}), "n1")
+    assert "ItemBox.content" in cluster.led().machines.own.enabled["own"].all_names

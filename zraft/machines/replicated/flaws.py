@@ -22,7 +22,7 @@ from zraft.machines.replicated.names import argument_name, command_name, error_n
 from zraft.machines.replicated.type_info import inner_types, type_info, usable_info
 
 _MUTABLE = (types.ListType, types.SetType, types.DictType, types.TypedDictType, types.ByteArrayType)
-_KEEP_TYPE = ". If the cluster has that already, its type cannot change, so add a field or argument of a new type"
+_KEEP_TYPE = ". If the cluster has that already, its type cannot change, so add a field or argument"
 
 
 class Flaw(NamedTuple):
@@ -136,7 +136,8 @@ def _slot_of(field: types.Field, owner: Any, around: _Slot) -> _Slot:
 
 def _misread(slot: _Slot, meant: Any) -> Flaw:
     text = f"has type parameters that msgspec fills in wrongly, in {slot.place}; write {type_repr(meant)} there"
-    return Flaw(frozenset({slot.name}), text, _KEEP_TYPE)
+    # A schema has one set of types for all uses of a generic class, so even a new use could count as narrower.
+    return Flaw(frozenset({slot.name}), text, f"{_KEEP_TYPE} that does without this generic class or alias")
 
 
 def _stale_caches(slot: _Slot, record: Any) -> Iterator[Flaw]:
