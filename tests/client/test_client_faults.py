@@ -277,9 +277,9 @@ def test_close_fails_calls_by_whether_they_were_sent(cluster: FakeCluster, conne
     cluster.nodes["n1"].hold = True
     in_flight, reading = kv.submit_put("a", b"2"), kv.submit_get("a")
     cluster.wait_for(lambda: len(cluster.nodes["n1"].kept) > 1)
-    with pytest.raises(KeyError), client:  # A block that raises does not wait for the writes.
+    with pytest.raises(KeyboardInterrupt), client:  # Ctrl-C does not wait for the writes.
         waiting = kv.submit_put("a", b"3")
-        raise KeyError
+        raise KeyboardInterrupt
     assert isinstance(in_flight.exception(0), OutcomeUnknown)
     assert isinstance(reading.exception(0), Unavailable)
     assert isinstance(waiting.exception(0), Unavailable)
