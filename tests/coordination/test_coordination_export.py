@@ -131,7 +131,7 @@ def test_wrong_last_entry_leaves_the_store_as_it_is(app: Cluster, client: Client
 def test_import_overwrites_its_keys_and_keeps_others(app: Cluster, client: Client, tmp_path: Path) -> None:
     fill(client, {b"large/0": b"old", b"other": b"stays"})
     large = {b"large/%d" % number: b"v" * client.limits.value_bytes_max for number in range(9)}
-    done = app.run("kv", "import", saved(tmp_path / "f", large), "--json")
+    done = app.run("kv", "import", saved(tmp_path / "f", large), "--format", "zraft", "--json")
     assert json.loads(done.stdout) == {"format": "zraft", "imported": 9, "left_out": 0}
     assert stored(client) == large | {b"other": b"stays"}
 
