@@ -124,6 +124,8 @@ def test_rollback_of_a_release_with_a_broken_stop_needs_the_word_of_the_operator
     assert "exit code 2" in cluster.run("job", "restart", code=1).stderr
     cause = "takeover_blocked" if nodes > 1 else "run_failed"  # A single node keeps the job, and tries again.
     eventually("the failure is known", lambda: job(cluster, "status", code=1)["cause"] == cause)
+    if nodes == 1:  # After the fifth try it waits 16 s, so the command below comes before a try of the next release.
+        eventually("the fifth try", lambda: cluster.run("job", "logs").stdout.count("start.sh: ") >= 5, pause_s=0.5)
     deploy(cluster, "3")
     refusal = cluster.run("job", "restart", code=2 if nodes > 1 else 1).stderr
     job(cluster, *refusal.rpartition("Run: zraft job ")[2].split())
