@@ -82,10 +82,14 @@ def _attempt(module: str, name: str, load: Callable[[], object]) -> None:
     It may fail, since it may work only in another program, such as a client. If the class uses it, that use raises.
     """
     _put_off.add((module, name))
-    with suppress(Exception, SystemExit):
+    try:
         load()
-        return
-    gc.collect()  # Or the subclasses that the module has defined before it failed would stay for a random time.
+    except Exception, SystemExit:  # noqa: BLE001 - the import stays lazy, and raises again at its first use
+        has_failed = True
+    else:
+        has_failed = False
+    if has_failed:
+        gc.collect()  # Or the subclasses that the module has defined before it failed would stay for a random time.
 
 
 def _is_own(module: ModuleType, first: ModuleType) -> bool:
