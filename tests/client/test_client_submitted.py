@@ -132,7 +132,9 @@ def test_end_waits_no_longer_than_the_timeout(cluster, connect, ending):
         client.kv.submit_put("a", b"")
 
 
-@pytest.mark.parametrize("error", [KeyError(), SystemExit(1), SystemExit("bad"), ExceptionGroup("", [KeyError()])])
+@pytest.mark.parametrize(
+    "error", [KeyError(), GeneratorExit(), SystemExit(1), SystemExit("bad"), ExceptionGroup("", [KeyError()])]
+)
 def test_block_that_raises_waits_and_prints_the_first_failure(cluster, connect, capsys, error):
     with pytest.raises(type(error)), connect() as client:
         for number in range(200):

@@ -109,7 +109,7 @@ def waits_for_writes(failure: BaseException | None) -> bool:
     """Return whether a client's block that ends with `failure` waits for the writes. An interruption does not."""
     if isinstance(failure, SystemExit):
         return not is_from_signal_handler(failure)
-    return isinstance(failure, Exception)
+    return isinstance(failure, Exception | GeneratorExit)  # A loop that breaks has closed a generator.
 
 
 def report_with(failure: BaseException, error: BaseException) -> None:
