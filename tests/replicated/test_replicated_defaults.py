@@ -224,6 +224,12 @@ def test_factory_is_named_only_if_a_command_leaves_the_field_to_it(shop, style):
         "Cart(orders=[order.model_dump()]).orders[0]",
         "Cart(orders=[order]).orders[0]",
         "Cart().orders[0]",
+        "type(order)(title='a')",
+        "type(order)(title='a', mark=1)",
+        "type(new)(title='a') and order",
+        "[order][0].__class__(title='a')",
+        "(order := new) and Order(**order.model_dump())",
+        "list[Order]([order])[0]",
     ],
 )
 def test_warning_and_refusal_agree_with_two_runs_of_the_command(shop, made):

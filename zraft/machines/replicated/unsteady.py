@@ -15,11 +15,12 @@ the source does not show.
 """
 
 import ast
+import builtins
 import inspect
 import random
 import re
 import time
-from collections.abc import Container, Iterator
+from collections.abc import Collection, Container, Iterator
 from types import ModuleType
 from typing import Any, NamedTuple, TypeGuard, get_origin
 
@@ -72,7 +73,8 @@ class Finding(NamedTuple):
     is_replayed: bool = False
     """Whether a node must have the value that the schema remembers, in order to replay the log.
 
-    Old data: a user behind a `deferred.is_put_off` import does not count, since zraft 0.22 starts with such a class.
+    Old data: a user that zraft 0.22 overlooks, as behind a `deferred.is_put_off` import, does not count, since that
+    release starts with such a class.
     """
 
     @property
@@ -115,6 +117,8 @@ class Search:
         """The parts of the source that are still to be visited."""
         self._used: set[tuple[type, str]] = set()
         """The fields whose default the code visited so far may use."""
+        self._sees_all = False
+        """Whether the uses count that zraft 0.22 overlooks; see `Finding.is_replayed`."""
 
     def findings(self) -> Iterator[Finding]:
         """Yield the defaults that are computed at the import, and the varying factories that a node may call.
@@ -130,8 +134,8 @@ class Search:
         }
         private = list(self._varying_private())
         has_varying = self._factories or private or any(calls.values())
-        uses = self._uses(follows_put_off=True) if has_varying else {}
-        replayed = set().union(*self._uses(follows_put_off=False).values()) if has_varying else set()
+        uses = self._uses(sees_all=True) if has_varying else {}
+        replayed = set().union(*self._uses(sees_all=False).values()) if has_varying else set()
         for record, name in private:
             user, commands = _users_of((record, name), uses)
             if user:
@@ -189,19 +193,20 @@ class Search:
 
     # -- which records a node makes ------------------------------------------------------------------------------------
 
-    def _uses(self, *, follows_put_off: bool) -> _Uses:
+    def _uses(self, *, sees_all: bool) -> _Uses:
         """Visit all code that the first state and each command may run; return the defaults that each may use."""
+        self._sees_all = sees_all
         self._note_made(self._kind, {})
-        uses = {_FIRST_STATE: self._visit_all(follows_put_off=follows_put_off)}
+        uses = {_FIRST_STATE: self._visit_all()}
         for method in self._interface.commands:
             self._enter(method.function, self._kind)
-            uses[method.name] = self._visit_all(follows_put_off=follows_put_off)
+            uses[method.name] = self._visit_all()
         return uses
 
-    def _visit_all(self, *, follows_put_off: bool) -> set[tuple[type, str]]:
+    def _visit_all(self) -> set[tuple[type, str]]:
         """Visit the waiting code; return and reset `_used`."""
         for node, scope in _each_once(self._waiting, set()):
-            is_skipped = not follows_put_off and _is_put_off(node, scope)
+            is_skipped = not self._sees_all and _is_put_off(node, scope)
             parts = ast.iter_child_nodes(node) if is_skipped else self._visit(node, scope)
             self._waiting += [(each, scope) for each in parts]
         used = self._used
@@ -219,6 +224,10 @@ class Search:
             if self._is_record(made):
                 self._note_made(made, self._given(made, node, scope))
                 return parts[1:]  # The arguments, without the class itself.
+            if isinstance(node.func, ast.Subscript) and self._is_container(node.func.value, scope):
+                return parts[1:]  # ``list[Order](orders)`` creates no record.
+            for record in self._classes_called_by_object(node, scope) if self._sees_all else ():
+                self._note_made(record, self._given(record, node, scope))
         else:
             made = base if _last_word(node) in _CONSTRUCTS else named
             if self._is_record(made):
@@ -239,6 +248,26 @@ class Search:
             return [each for part in parts for each in ast.walk(part) if isinstance(each, ast.Call)]
         annotations = [getattr(node, name, None) for name in ("annotation", "returns", "pattern")]
         return [each for each in parts if each not in annotations]
+
+    def _classes_called_by_object(self, call: ast.Call, scope: Scope) -> list[type]:
+        """Return the records that a call such as ``type(order)(title="a")`` may create."""
+        match call.func:
+            case ast.Call(ast.Name("type"), [instance]) | ast.Attribute(instance, "__class__"):
+                if record := self._annotated_record(instance, scope):
+                    return [record]
+                named = {each.arg for each in call.keywords if each.arg}
+                return [each for each, fields in self._records.items() if named & {field.name for field in fields}]
+        return []
+
+    def _annotated_record(self, node: ast.AST, scope: Scope) -> type | None:
+        """Return the record with which a variable is annotated, unless it is a parameter that gets another value."""
+        if not isinstance(node, ast.Name):
+            return None
+        binding, outer = scope.binding(node.id, node.lineno)
+        if isinstance(binding, ast.arg) and self._sees_all and _is_assigned(node.id, outer):
+            return None
+        record = scope.object_of(getattr(binding, "annotation", node))
+        return record if self._is_record(record) else None
 
     def _enter(self, function: Any, owner: Any) -> None:
         """Queue the body of a user's function or class for a visit; `owner` is the class of a method."""
@@ -303,7 +332,7 @@ class Search:
                 binding, outer = scope.binding(name, node.lineno)
                 if isinstance(binding, ast.Assign):
                     return self._keys(binding.value, outer) | dict.fromkeys(_stored_keys(name, outer))
-                if self._is_record(record := scope.object_of(getattr(binding, "annotation", node))):
+                if record := self._annotated_record(node, scope):
                     return {
                         field.name: {each.name for inner in _records_in(field.type).values() for each in inner}
                         for field in self._records[record]
@@ -324,6 +353,10 @@ class Search:
 
     def _is_record(self, value: Any) -> TypeGuard[type]:
         return isinstance(value, type) and value in self._records
+
+    def _is_container(self, node: ast.AST, scope: Scope) -> bool:
+        value = scope.object_of(node) or getattr(builtins, getattr(node, "id", ""), None)
+        return isinstance(value, type) and issubclass(value, Collection) and not self._is_own(inspect.getmodule(value))
 
     def _is_own(self, module: ModuleType | None) -> bool:
         """Return whether a module is the user's own, or in the package of one of the records."""
@@ -397,6 +430,12 @@ def _stored_keys(name: str, scope: Scope) -> Iterator[str]:
         match each:
             case ast.Subscript(ast.Name(target), ast.Constant(str(key)), ast.Store()) if target == name:
                 yield key
+
+
+def _is_assigned(name: str, scope: Scope) -> bool:
+    """Return whether a function gives a variable a value anywhere."""
+    names = (each for each in ast.walk(scope.nodes[0]) if isinstance(each, ast.Name))
+    return any(each.id == name and isinstance(each.ctx, ast.Store) for each in names)
 
 
 def _body_of(function: Any) -> Scope | None:
