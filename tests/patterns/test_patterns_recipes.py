@@ -30,6 +30,7 @@ def test_page_shows_the_programs():
     for each in filter(Path.is_file, RECIPES.iterdir()):
         programs += each.read_text()
     shown = re.findall(r"^```\w+\n(.*?)\n```$", page, re.DOTALL | re.MULTILINE)
+    shown = [each for each in shown if not each.startswith("async def locked")]  # test_patterns_fastapi.py runs it.
     assert len(shown) == 7 and not [part for each in shown for part in each.split("\n\n") if part not in programs]
 
 
