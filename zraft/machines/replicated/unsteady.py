@@ -20,7 +20,7 @@ import inspect
 import random
 import re
 import time
-from collections.abc import Collection, Container, Iterator
+from collections.abc import Container, Iterator
 from types import ModuleType
 from typing import Any, NamedTuple, TypeGuard, get_origin
 
@@ -37,6 +37,7 @@ from zraft.machines.replicated.source import Scope, scope_of, statements_of
 from zraft.machines.replicated.type_info import annotations_of, parts_of, type_info
 from zraft.machines.schemas import AS_VARYING
 from zraft.machines.user.tracebacks import is_own_file
+from zraft.orderedset import OrderedSet
 
 _VARYING = defaults.CLOCKS.union(
     ("time", "monotonic_ns", "perf_counter", "perf_counter_ns", "getfqdn", "getnode", "mkdtemp"),
@@ -224,7 +225,7 @@ class Search:
             if self._is_record(made):
                 self._note_made(made, self._given(made, node, scope))
                 return parts[1:]  # The arguments, without the class itself.
-            if isinstance(node.func, ast.Subscript) and self._is_container(node.func.value, scope):
+            if isinstance(node.func, ast.Subscript) and _is_container(node.func.value, scope):
                 return parts[1:]  # ``list[Order](orders)`` creates no record.
             for record in self._classes_called_by_object(node, scope) if self._sees_all else ():
                 self._note_made(record, self._given(record, node, scope))
@@ -354,10 +355,6 @@ class Search:
     def _is_record(self, value: Any) -> TypeGuard[type]:
         return isinstance(value, type) and value in self._records
 
-    def _is_container(self, node: ast.AST, scope: Scope) -> bool:
-        value = scope.object_of(node) or getattr(builtins, getattr(node, "id", ""), None)
-        return isinstance(value, type) and issubclass(value, Collection) and not self._is_own(inspect.getmodule(value))
-
     def _is_own(self, module: ModuleType | None) -> bool:
         """Return whether a module is the user's own, or in the package of one of the records."""
         package = getattr(module, "__name__", "").partition(".")[0]
@@ -430,6 +427,11 @@ def _stored_keys(name: str, scope: Scope) -> Iterator[str]:
         match each:
             case ast.Subscript(ast.Name(target), ast.Constant(str(key)), ast.Store()) if target == name:
                 yield key
+
+
+def _is_container(node: ast.AST, scope: Scope) -> bool:
+    value = scope.object_of(node) or getattr(builtins, getattr(node, "id", ""), None)
+    return isinstance(value, type) and value.__module__ in ("builtins", "collections", OrderedSet.__module__)
 
 
 def _is_assigned(name: str, scope: Scope) -> bool:
