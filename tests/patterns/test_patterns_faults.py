@@ -68,7 +68,8 @@ def test_patterns_hold_under_faults(three, tmp_path):
         finally:
             for pid in [*workers]:
                 end(pid, signal.SIGKILL)
-        total, records = int(client.kv.get("counter")), client.kv.list("zraft.once.")
+        total = int(client.kv.get("counter"))
+        records = [each for each in client.kv.list("zraft.once.") if not each.key.endswith(b"%last")]
 
     lines, held = sorted(lines_of(log) + deaths), {}
     for at, pid, what, *rest in lines:

@@ -324,7 +324,7 @@ def test_start_of_the_wrapper_decides_whether_the_host_takes_part(zraft_client, 
             job = run_as_singleton(client if kind is AsyncIOScheduler else zraft_client, "s", wrapper)
             await stack.enter_async_context(job) if kind is AsyncIOScheduler else stack.enter_context(job)
             if hosts == ["*"]:
-                await soon(lambda: runs)
+                await soon(lambda: runs and not wrapper.get_jobs())  # APScheduler cannot remove a job after a shutdown.
                 wrapper.shutdown()
             else:
                 assert "has declined" in caplog.text and not (wrapper.running or job.is_active or await client.locks())
