@@ -145,7 +145,7 @@ def test_file_of_the_last_release_runs_its_script_as_before(here, monkeypatch):
     order = order_of(launch := up())
     assert (order["argv"], order["cwd"]) == ([f"{here}/job", "leader", "leader", "n1", "1"], f"{here}/.zraft")
     assert "TOKEN" not in order["env"] and not order["ends_at_exit"]
-    line = f"Leader hook: {here}/job; in {here}/.zraft; mode: not given; {summary.FILE_ARGUMENTS}"
+    line = f"Leader hook: {here}/job; in {here}/.zraft"
     assert summary.start_lines(launch.settings) == [line]
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.cluster_rig import temporary_cluster
 from tests.support.executables import write_script
+from tests.support.ports import free_ports_in_a_row
 from tests.support.procfile import start_honcho
 from tests.support.sandbox import ROOT
 from zraft.cli.hooks import check
@@ -165,7 +166,7 @@ def test_start_and_change_print_their_notes_on_standard_error():
         write_script(cluster.place / "1/hook")
         pair = ("--leader-mode", "oneshot", "--leader-script", "sh current/hook", "--follower-script", "current/hook")
         changed = cluster.run("job", "set", "--json", *pair)
-        assert topics(changed.stderr) == [OWN_SERVICE, FAILOVER]
+        assert topics(changed.stderr) == [OWN_SERVICE]
         assert f"--cwd {cluster.place}/current" in changed.stderr
         assert json.loads(changed.stdout)["restarted"]
         assert "behind the link" not in cluster.run("job", "set", "--dry-run", "--cwd", "current").stderr
@@ -202,7 +203,7 @@ def test_notes_on_one_machine_appear_only_while_the_job_is_set_up():
 def test_change_predicts_the_failover_that_the_node_reports():
     """The supervisor adds the sample follower hook, whose timeout counts."""
     with temporary_cluster("zn") as cluster:
-        cluster.up(nodes=1)
+        cluster.run("init", "--id", "n1", "--listen", f"tcp://127.0.0.1:{free_ports_in_a_row(4)}")
         said = cluster.run("job", "set", "--leader-mode", "oneshot", "--leader-script", "true").stderr
         assert f"about {cluster.statuses('n1')['n1'].host_loss.pause_ms / 1_000:.0f} s" in said
 

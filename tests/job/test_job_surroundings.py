@@ -14,6 +14,7 @@ from zraft import config
 from zraft.cluster.job.hook_notes import unused_file
 from zraft.config.env_file import unexpanded_warning
 from zraft.config.environment import misspelt
+from zraft.config.job.definition import Job
 from zraft.job import bundled
 from zraft.job.checking import summary
 from zraft.job.checking.start_check import check_hooks
@@ -37,9 +38,23 @@ def load(place: Path, text: str) -> config.Config:
         (f"leader: {LINE}, follower: {SAMPLE}", False),
     ],
 )
-def test_start_names_the_arguments_only_for_a_hook_file(tmp_path, hooks, is_said):
-    (line,) = summary.start_lines(load(tmp_path, f"hooks: {{{hooks}}}"))
-    assert ("four arguments" in line) is is_said
+def test_arguments_are_named_only_for_a_hook_file(tmp_path, hooks, is_said):
+    job = Job.of(load(tmp_path, f"hooks: {{{hooks}}}").hooks)
+    assert any("four arguments" in each for each in summary.what_hooks_get(job)) is is_said
+
+
+@pytest.mark.parametrize(
+    ("hooks", "advice"),
+    [
+        ("leader: /bin/true", ["use --script-env-file FILE"]),
+        ("leader: {run: /bin/true, env_file: /vars}", ["put them into /vars"]),
+        ("leader: {run: /bin/true, inherit_env: true}", []),
+        ("managed: 'docker:web'", []),
+    ],
+)
+def test_environment_is_named_only_for_a_hook_that_lacks_it(tmp_path, hooks, advice):
+    sentences = summary.what_hooks_get(Job.of(load(tmp_path, f"hooks: {{{hooks}}}").hooks))
+    assert [each.rpartition(", ")[2] for each in sentences if "inherit" in each] == advice
 
 
 @pytest.mark.parametrize(
@@ -93,9 +108,10 @@ def test_start_and_job_set_print_these_notes(clusters: Cluster):
     notes = clusters.run("cluster", "up", "--nodes", "1", "--detach", "--env-file", "vars").stderr
     assert "zraft uses no variable of vars" in notes
     assert "${APP} in SENDER" in notes
-    for script, is_said in (("/bin/true", True), ("true", False)):
-        done = clusters.run("job", "set", "--dry-run", "--leader-script", script)
-        assert ("four arguments" in done.stdout + done.stderr) is is_said
+    assert "four arguments" not in clusters.run("job", "set", "--leader-script", "/bin/true").stderr
+    assert "four arguments" in clusters.run("job", "show").stdout
+    assert "four arguments" in clusters.run("job", "set", "--wait", "--leader-script", "/bin/false", code=1).stderr
+    eventually("the status says it", lambda: "four arguments" in clusters.run("job", "status", code=1).stdout)
     clusters.run("cluster", "down")
 
 

@@ -267,14 +267,25 @@ def test_job_set(transcript, job_set, *, name, situation, words, statuses):
     transcript(f"job_set_{name}", situation, command, job_set(command, statuses()))
 
 
-SHORT = "--follower-timeout 2 --grace 1"
-
-
 def test_hook_files_get_no_note_but_the_one_on_sharing_a_machine(job_set, place):
     for name in ("start.sh", "stop.sh"):
         write_script(place / name, "true")
-    lines = job_set(
-        "zraft job set --cwd . --leader-script start.sh --follower-script stop.sh " + SHORT, five()
+    assert job_set("zraft job set --leader-script start.sh --follower-script stop.sh", five()).splitlines() == [
+        "Leader hook: ./start.sh; follower hook: ./stop.sh",
+        "zraft: note: 5 nodes run on this machine, so give each its own service, named after $ZRAFT_NODE",
+        "Applied on n1 n2 n3 n4 n5.",
+        "running on n1",
+    ]
+
+
+def test_failed_hook_is_explained_before_the_last_line(job_set, place):
+    write_script(place / "start.sh", "false")
+    *_, arguments, variables, last = job_set(
+        "zraft job set --leader-script start.sh", situations.crashed()
     ).splitlines()
-    assert lines[0].startswith("Leader hook: ") and "four arguments" in lines[0]
-    assert ["5 nodes run on this machine" in line for line in lines if "note:" in line] == [True]
+    assert "four arguments" in arguments and "does not inherit" in variables and last.startswith("the job failed")
+
+
+def test_time_of_a_failover_is_noted_only_on_several_hosts(job_set, monkeypatch):
+    monkeypatch.setattr(config.Config, "spans_hosts", True)
+    assert "about 83 s" in job_set("zraft job set --leader-script true --follower-script true", five())

@@ -143,9 +143,11 @@ def _frame(
     """Raft as ZeroMQ actors: failover, locks and replicated data.
 
     \b
-      zraft cluster up --nodes 3     start a cluster on this host
-      zraft kv put greeting hello    store a value, in a second terminal
-      zraft help tutorial            learn the rest in ten minutes
+      zraft cluster up --nodes 5 --detach    start a cluster on this host
+      zraft monitor                          watch it, in a second terminal
+      zraft job set --leader-script start.sh --follower-script stop.sh
+                                             set two hooks
+      zraft help tutorial                    learn the rest in ten minutes
     """  # noqa: D301 - click keeps the lines of a paragraph that begins with a backspace
     check_libzmq()
 

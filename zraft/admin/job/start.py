@@ -103,6 +103,10 @@ def default_watch_s(leader: Status, progress: Note) -> float:
     return WATCH_S
 
 
+class RunFailed(ZraftError):
+    """The run for which a command has waited has failed."""
+
+
 class StartWait:
     """Waits for a ready run after a start. The caller polls the statuses, and passes them to `take`. No I/O.
 
@@ -147,7 +151,7 @@ class StartWait:
         if self._finish.obstacle:
             raise ZraftError(f"{self._prefix}{self._finish.obstacle}")
         if run.readiness is Readiness.FAILED:
-            raise ZraftError(f"{self._prefix}{run.text}; see zraft job status")
+            raise RunFailed(f"{self._prefix}{run.text}; see zraft job status")
         if run.readiness is Readiness.READY:
             return job if self._has_lasted(job, now) else None
         # No run is ready yet. `lack` says why, for the note or for the error at the timeout.

@@ -17,7 +17,6 @@ from zraft.config.effective import Report
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import NONE
 from zraft.job import bundled
-from zraft.job.checking.summary import FILE_ARGUMENTS, is_hook_file
 from zraft.job.compare import Values, part_of, reported_job
 from zraft.job.hook_names import name_in
 from zraft.job.saved_job import Difference, shown
@@ -52,6 +51,8 @@ def short_lines(change: Change) -> list[str]:
     lines = [*dict.fromkeys(filter(None, (_line(each, change) for each in commands_first)))]
     if not lines:
         lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in change.differences]
+    if [line.partition(": ")[0] for line in lines[:2]] == ["Leader hook", "Follower hook"]:
+        lines[:2] = [f"{lines[0]}; f{lines[1][1:]}"]
     default_grace = ("grace_ms", Hooks().grace_ms)
     kept_settings = [
         f"{_name(key)} ({_text(key, value)})" for key, value in kept(change).items() if (key, value) != default_grace
@@ -89,14 +90,6 @@ def kept(change: Change) -> Values:
     return {key: change.new[key] for key in keys if key in change.new and change.new[key] == change.old.get(key)}
 
 
-def with_arguments(lines: list[str], change: Change) -> list[str]:
-    """Return the lines of a change. If it sets a hook file, the first one also names the arguments of that."""
-    scripts = Job.of(change.after.hooks).scripts
-    if lines and any(is_hook_file(scripts[event]) for event in change.edit.new_scripts):
-        return [f"{lines[0]}; {FILE_ARGUMENTS}", *lines[1:]]
-    return lines
-
-
 def variable_lines(change: Change) -> Iterator[str]:
     """Yield which variables a new job gets, unless `notes` warns of that."""
     if not _reads_shell(change):
@@ -110,11 +103,10 @@ def _reads_shell(change: Change) -> bool:
 
 
 def _about_variables(change: Change) -> Iterator[str]:
-    advice = f"put them into {file}" if (file := change.new.get("leader.env_file")) else "use --script-env-file FILE"
     if change.edit.job_line:
+        file = change.new.get("leader.env_file")
+        advice = f"put them into {file}" if file else "use --script-env-file FILE"
         yield f"environment variables are not saved; {advice}"
-    elif "leader" in change.edit.new_scripts and bundled.is_own(Job.of(change.after.hooks).leader):
-        yield f"the leader hook does not inherit your environment; to give it variables, {advice}"
 
 
 def notes(change: Change) -> Iterator[str]:
@@ -173,7 +165,10 @@ def _part_line(difference: Difference, change: Change) -> str:
         name = name_in(Job.of(settings.hooks), "leader")
     if new is None:
         return f"Removed the {name}: {_text(key, old)}"
-    return f"{name[0].upper()}{name[1:]}: {_text(key, new)}"
+    text = _text(key, new)
+    if os.path.dirname(text) == change.edit.directory:  # It is a file in the directory where the command was typed.
+        text = f"./{os.path.basename(text)}"
+    return f"{name[0].upper()}{name[1:]}: {text}"
 
 
 def _name(key: str) -> str:

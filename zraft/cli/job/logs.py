@@ -64,10 +64,11 @@ def logs(
         raise unanswered(config)
     if follow and count is None and since is None:
         count = _FOLLOW_TAIL
-    lines = past.lines
-    if not lines and job_state(statuses).phase is Phase.NONE:
+    lines = [line for line in past.lines if happened_ms(line, body_of(line)) >= begin_ms]
+    if not past.lines and job_state(statuses).phase is Phase.NONE:
         print_note(f"no node has a job; {how_to_give(config.path)}")
-    lines = [line for line in lines if happened_ms(line, body_of(line)) >= begin_ms]
+    elif past.events and not lines:
+        print_note(f"no output from the job or its hooks {'yet' if since is None else 'since then'}")
     if count is not None:
         lines = lines[max(0, len(lines) - count) :]
     for note in notes(past, lines, wants_more=count is None or count > len(lines), begin_ms=begin_ms):

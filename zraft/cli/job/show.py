@@ -13,6 +13,7 @@ from zraft.config.loading import load_file_alone
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.job import bundled
+lazy from zraft.job.checking.summary import what_hooks_get
 lazy from zraft.job.saved_job import shown, values_of
 lazy from zraft.job.set_line import set_line
 
@@ -49,6 +50,10 @@ def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: A
         print_wrapped(f"saved in {settings.path}")
     for key, value in values.items():
         print(f"{key}: {shown(value)}")
+    if sentences := list(what_hooks_get(Job.of(settings.hooks))):
+        print()
+    for sentence in sentences:
+        print_wrapped(sentence)
     if without_flag or line:
         print()
     if without_flag:

@@ -34,6 +34,7 @@ from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
 from zraft.errors import AccessDenied, ZraftError
 from zraft.job import compare
+from zraft.job.checking.summary import what_hooks_get
 from zraft.job.hook_names import name_in
 from zraft.job.state import holder_words
 from zraft.job.state.command_words import command_text
@@ -199,6 +200,7 @@ def as_lines(report: Report) -> Iterator[str]:
         yield f"  {problem}"
     fields = [*_command_fields(report), *_move_fields(report), *_power_off_fields(report)]
     yield from aligned([*fields, *_standby_fields(report), *_follower_output_fields(job)])
+    yield from _about_failed_hook(report)
     for edit in report.edits:
         yield f"warning: {edit}"
     if not report.edits and (difference := drift.job_warning(job.facts.nodes.known)):
@@ -265,6 +267,15 @@ def _command_fields(report: Report) -> Iterator[Field]:
     yield name_in(job, "leader"), command
     if job.follower is not None and job.follower.command is not None and job.managed is None:
         yield name_in(job, "follower"), command_text(job.follower)
+
+
+def _about_failed_hook(report: Report) -> Iterator[str]:
+    """Yield what the hooks get, if one of them has failed and the caller may see the settings."""
+    job = report.job
+    node = report.status or job.facts.leader
+    has_failed = job.cause in (Cause.RUN_FAILED, Cause.CRASH_LOOP) or failed_followers(job)
+    if has_failed and job_of(node)[0] is not None:
+        yield from what_hooks_get(compare.reported_job(drift.reports({"": node})[""]))
 
 
 def _move_fields(report: Report) -> Iterator[Field]:

@@ -59,8 +59,7 @@ def one_machine_notes(settings: Config, *, is_supervised: bool = False) -> list[
     is_pair = bundled.is_own(job.leader) and bundled.is_own(job.follower)
     if is_pair and bundled.job_mode(job) is not Mode.SERVICE:
         notes.append(
-            f"{len(settings.nodes)} nodes run on this machine, and each runs the follower hook when it starts. So each"
-            " needs its own service, for example named after $ZRAFT_NODE."
+            f"{len(settings.nodes)} nodes run on this machine, so give each its own service, named after $ZRAFT_NODE"
         )
     if settings.hooks.power_off is not None:
         notes.append(

@@ -1,6 +1,7 @@
-"""The line by which a start says what the job runs: its command, directory, variables and mode."""
+"""The line by which a start says what the job runs, and the sentences on what its hooks get."""
 
 import os
+from collections.abc import Iterator
 
 from zraft.config import Config
 from zraft.config.job.definition import Hook, Job, Script
@@ -10,8 +11,6 @@ from zraft.job.hook_names import name_in
 from zraft.job.script_env import ScriptEnvironment
 from zraft.job.state.command_words import command_text, program_text
 from zraft.text import one_line
-
-FILE_ARGUMENTS = "a hook file gets four arguments: event, role, node and term"
 
 
 def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
@@ -33,16 +32,25 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
         # Where the variables come from, each overriding the ones before it. Sources that are not used are left out.
         sources = ", then ".join(filter(None, (inherited_from, script.env_file, "env" if script.env else None)))
         variables = f"; variables: {sources}" if sources else ""
-        mode = f"; mode: {bundled.job_mode(job) or 'not given'}" if event == "leader" else ""
+        mode = f"; mode: {given}" if event == "leader" and (given := bundled.job_mode(job)) else ""
         if script.stop_signal != "TERM":
             mode += f"; stop signal: {script.stop_signal}"
         if script.sigterm == "main":
             mode += "; only the main process is signalled"
-        arguments = f"; {FILE_ARGUMENTS}" if any(map(is_hook_file, job.scripts.values())) else ""
-        return [one_line(f"{name_in(job, event).capitalize()}: {what}; in {directory}{variables}{mode}{arguments}")]
+        return [one_line(f"{name_in(job, event).capitalize()}: {what}; in {directory}{variables}{mode}")]
     return []
 
 
-def is_hook_file(script: Script) -> bool:
-    """Return whether a script is a hook of the user that is no line for the shell, and so sees zraft's arguments."""
-    return isinstance(script, Hook) and script.line is None and script.managed is None and bundled.is_own(script)
+def what_hooks_get(job: Job) -> Iterator[str]:
+    """Yield how the user's hooks run otherwise than in a shell. That may explain why one fails."""
+    hooks = [each for each in job.scripts.values() if _is_own_hook(each)]
+    if any(each.line is None for each in hooks):
+        yield "A hook file gets four arguments: event, role, node and term."
+    if any(not each.inherit_env for each in hooks):
+        file = next((each.env_file for each in hooks if each.env_file), None)
+        advice = f"put them into {file}" if file else "use --script-env-file FILE"
+        yield f"A hook does not inherit your environment; to give it variables, {advice}"
+
+
+def _is_own_hook(script: Script) -> bool:
+    return isinstance(script, Hook) and script.managed is None and bundled.is_own(script)
