@@ -13,8 +13,7 @@ from urllib.parse import quote
 
 from tests.cli.command_process import Terminal
 from tests.gateway.browser import Browser, Tab, browsing
-from tests.gateway.drillpage import click, cut_off_while_writing, do
-from tests.support import example
+from tests.gateway.drillpage import click, cut_off_while_writing
 from tests.support.awaiting import eventually
 from tests.support.cluster_rig import Cluster, temporary_cluster
 from tests.support.ports import free_ports_in_a_row
@@ -89,20 +88,18 @@ def photograph_kill(directory: Path | None) -> None:
             photograph_monitor(browser, monitor, "monitor", directory)
 
 
-def photograph_isolation(directory: Path | None) -> None:
-    """Photograph the end of the README's quick start: its hooks have moved away from an isolated leader."""
+def photograph_failover(directory: Path | None) -> None:
+    """Photograph the README's scene on the live page: another node has replaced a leader that was killed."""
     with temporary_cluster("demo") as clusters, browsing() as browser:
         port = free_ports_in_a_row(5)
-        example.write_hooks(clusters.place)
-        clusters.ready("--nodes", "5", "--http", str(port), *example.hook_flags())
+        clusters.ready("--nodes", "5", "--http", str(port))
         clusters.printed(f"http://127.0.0.1:{port}")
         tab = browser.open(f"http://127.0.0.1:{port}/", still=True)
         tab.look(*WINDOW, still=True)
-        tab.until("#phase", "running on")
+        tab.until("#text", "5 of 5 nodes up")
         old = clusters.leader()
-        do(tab, old, "isolate")
+        clusters.control("kill", old)
         tab.until("#text", f"was {old})")
-        tab.until("#phase", f"running on {tab.text('#text').split()[1]}")
         photograph(tab, "failover", WINDOW, directory)
 
 
@@ -139,7 +136,7 @@ def photograph_partition(directory: Path | None) -> None:
 def main(directory: Path | None) -> None:
     """Take all pictures."""
     photograph_kill(directory)
-    photograph_isolation(directory)
+    photograph_failover(directory)
     photograph_partition(directory)
 
 

@@ -43,7 +43,7 @@ def test_client_in_the_procfile_of_the_manual_survives_the_first_start(clusters:
     clusters.end(signal.SIGINT)
 
 
-def test_hooks_of_the_readme_follow_the_leader_under_honcho(clusters: Cluster):
+def test_hooks_of_the_examples_comment_follow_the_leader_under_honcho(clusters: Cluster):
     def edit(place):
         example.write_hooks(place)
         _give_variable(place, "start.sh", "stop.sh")
@@ -81,6 +81,10 @@ def _give_variable(place: Path, *hooks: str) -> None:
             file.write(f'echo "$ZRAFT_EVENT $COLOUR" >> {place}/seen\n')
 
 
+def _without_numbers(line: str) -> str:
+    return re.sub(r"\d+", "N", " ".join(line.split()))
+
+
 def _seen(clusters: Cluster) -> set[str]:
     return {*(clusters.place / "seen").read_text().splitlines()}
 
@@ -94,6 +98,8 @@ def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
         lambda: f"all follower scripts have run: {clusters.lines}",
         lambda: len({*re.findall(r"follower: n. ", str(clusters.lines))}) == 5,
     )
+    shown = re.findall(r"^\S+ monitor\.1 .*", example.README.read_text(), re.MULTILINE)
+    assert shown and {*map(_without_numbers, shown)} <= {*map(_without_numbers, list(clusters.lines))}
     clusters.run("kv", "put", "greeting", "hello")
     assert len(clusters.lines) < 27, clusters.lines
     for fault, undo in (("kill", ()), ("pause", ("resume",)), ("isolate", ("heal",)), ("partition", ("heal",))):

@@ -11,6 +11,7 @@ from tests.replica import job_situations
 from tests.support import example
 from tests.support.awaiting import eventually
 from tests.support.cluster_rig import Cluster
+from zraft.cli import commands
 from zraft.cli.cluster import up
 from zraft.cli.common.nearby import note_unread_checkout
 from zraft.config.places import CHECKOUT
@@ -26,12 +27,14 @@ def leaders(place: Path) -> list[str]:
 
 
 @pytest.mark.processes
-def test_hooks_are_back_soon_after_the_leader_is_isolated(clusters: Cluster):
+def test_hooks_move_soon_after_the_leader_is_killed(clusters: Cluster):
     example.write_hooks(clusters.place)
-    started = clusters.run("cluster", "up", "--nodes", "3", "--detach", "--wait", *example.hook_flags())
-    assert int(re.search(FAILOVER, started.stderr)[1]) < 15
+    clusters.run("cluster", "up", "--nodes", "3", "--detach")
+    done = clusters.run("job", "set", "--wait", *example.hook_flags())
+    assert len((done.stdout + done.stderr).splitlines()) == 4
+    assert "no output from the job or its hooks yet" in clusters.run("job", "logs").stderr
     (old,) = leaders(clusters.place)
-    clusters.run("cluster", "isolate", old)
+    clusters.run("cluster", "kill", "leader")
     eventually("the file has moved", lambda: leaders(clusters.place) not in ([], [old]))
     clusters.run("cluster", "down")
 
@@ -53,6 +56,21 @@ def test_later_start_notes_the_failover_time_only_if_it_sets_a_hook(clusters: Cl
         assert bool(re.search(FAILOVER, notes)) is is_noted
         assert ("$ZRAFT_NODE" in notes) is is_noted
         clusters.run("cluster", "down")
+
+
+def test_readme_is_short_and_hides_no_output():
+    text = example.README.read_text()
+    quick_start = text.partition("## Quick start")[2].partition("\n## ")[0]
+    assert len(text.encode()) <= 8_500
+    assert not re.search(r"\.\.\.|--grace|--follower-timeout|```yaml", quick_start)
+
+
+def test_example_of_the_help_is_that_of_the_readme(capsys):
+    assert commands.run(["--help"]) == 0
+    lines = re.findall(r"^ +(zraft .*?)(?:  .*)?$", capsys.readouterr().out, re.MULTILINE)[:3]
+    readme = example.README.read_text().replace(" --http", "").replace(" --wait", "")
+    assert [line.split()[1] for line in lines] == ["cluster", "monitor", "job"]
+    assert all(line in readme for line in lines)
 
 
 def test_leader_that_waits_for_the_lease_is_not_marked_as_broken():

@@ -61,6 +61,8 @@ def test_readme_works_from_a_wheel(installed: Path) -> None:
         )
         reader.type("zraft monitor --once | grep -c '^n[1-5] '", ["5"])
         reader.follow(README)
+        reader.type(re.search(r"^zraft job remove .*", text, re.MULTILINE)[0], [])
+        reader.type("zraft job logs -n 1", ["09:14:02 n1 | working"])
 
 
 @pytest.mark.processes

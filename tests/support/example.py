@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.support.sandbox import ROOT
 
-EXAMPLE = ROOT / "config" / "cluster.yaml"
+EXAMPLE = _SHIPPED = ROOT / "config" / "cluster.yaml"
 README = ROOT / "README.md"
 _SAMPLES = "hooks:\n  leader: {run: ../scripts/leader.sh, inherit_env: true}\n  follower: {run: ../scripts/follower.sh, inherit_env: true}\n"
 
@@ -24,8 +24,8 @@ def hook_flags() -> list[str]:
 
 
 def hooks_section() -> str:
-    """Return the section ``hooks`` that the README gives for them."""
-    return str(re.findall(r"```yaml\n([^`]*)", README.read_text())[0])
+    """Return the section ``hooks`` that a comment in the example gives for them."""
+    return "hooks:\n" + "".join(re.findall(r"^# (  \w+: \{run: \.\./st.*\n)", _SHIPPED.read_text(), re.MULTILINE))
 
 
 def with_hooks(text: str, section: str) -> str:
@@ -34,5 +34,5 @@ def with_hooks(text: str, section: str) -> str:
 
 
 def shipped_text() -> str:
-    """Return the text of the example as it was before the quick start."""
+    """Return the text of the example as it was before a user has put hooks into it."""
     return with_hooks(EXAMPLE.read_text(), _SAMPLES)
