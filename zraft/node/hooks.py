@@ -254,16 +254,17 @@ class Scripts(msgspec.Struct):
         checks = self.job.checks
         checkup = checks.checkup
         links = checks.links
-        context = self.scheduler.node_condition.check_context
-        if checkup is not None and checks.shutdown is not None:
-            context = checks.shutdown.context_for(context, checkup.result, now)
-        if checkup is not None and checkup.turn(now, context):
-            self.replica.placement.fitness_changed()
+        if checkup is not None:
+            context = self.scheduler.node_condition.check_context
+            if checks.shutdown is not None:
+                context = checks.shutdown.context_for(context, checkup.result, now)
+            if checkup.turn(now, context):
+                self.replica.placement.fitness_changed()
         if links is not None and checks.take_link_state(links.state):
             self.replica.placement.fitness_changed()
         if reports:  # A run that starts or ends may change the release of the next cleanup.
             self.watch_cleanup()
-        if checks.take_preflight() | checks.take_cleanup_obstacle():
+        if checks.preflight is not None and checks.take_preflight() | checks.take_cleanup_obstacle():
             self.replica.placement.fitness_changed()
         self.deadline = math.inf if checkup is None else checkup.deadline
         if self._previous_guard_may_run and self.scheduler.cleanups.pending.lost:
