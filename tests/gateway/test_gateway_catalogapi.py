@@ -79,6 +79,8 @@ def test_deleted_broker_is_returned(gateway: Gateway) -> None:
         ("DELETE", "/delete_topic/nowhere", None, "Topic Not Found"),
         ("GET", "/get_partition/999999", None, "Partition Not Found"),
         ("DELETE", "/delete_partition/999999", None, "Partition Not Found"),
+        ("DELETE", "/delete_producer/999999", None, "Producer Not Found"),
+        ("DELETE", "/delete_producer/0?brokerId=999999", None, "Producer Not Found"),
         ("POST", "/register_producer/", {"brokerId": "999999", "producerId": 0}, "Broker Not Recognised"),
         ("POST", "/get_producer/", {"brokerId": "999999", "producerId": 0}, "Producer Not Found"),
     ],
@@ -156,7 +158,9 @@ def test_partition_of_several_topics_needs_topic(gateway: Gateway) -> None:
     for uuid in topics:
         answered(gateway.post("/register_partition/", {"partitionId": number, "topicUUID": uuid}))
     refused = answered(gateway.ask("DELETE", f"/delete_partition/{number}"), 409)
+    names = [answered(gateway.get(f"/get_topic/{uuid}"))["name"] for uuid in topics]
     assert refused["message"].startswith("2 topics have a partition")
+    assert refused["message"].endswith(" or ".join(names))
     deleted = answered(gateway.ask("DELETE", f"/delete_partition/{number}?topicUUID={topics[0]}"))
     assert deleted["topicUUID"] == topics[0]
     assert answered(gateway.get(f"/get_partition/{number}"))["topicUUID"] == topics[1]
@@ -173,6 +177,38 @@ def test_producer_names_broker_in_all_ways(gateway: Gateway) -> None:
         assert answered(gateway.post("/get_producer/", search)) == record
     refused = answered(gateway.ask("DELETE", f"/delete_broker/{number}"), 400)
     assert "1 producer refers to it" in refused["message"]
+
+
+def test_broker_can_be_deleted_after_its_producer(gateway: Gateway) -> None:
+    """Several brokers can have a producer with the same number. Broker 0 is a broker too."""
+    (first, first_uuid), (second, second_uuid), (third, _) = (
+        broker(gateway, brokerId=0),
+        broker(gateway),
+        broker(gateway),
+    )
+    producer = next(numbers)
+    for number in (first, second, third):
+        answered(gateway.post("/register_producer/", {"brokerId": number, "producerId": producer}))
+    path = f"/delete_producer/{producer}"
+    deleted = answered(gateway.ask("DELETE", f"{path}?brokerId={first}"))
+    assert deleted == {"brokerId": first_uuid, "brokerEpoch": 0, "producerId": producer}
+    assert answered(gateway.ask("DELETE", path), 409)["message"].startswith("2 brokers have a producer")
+    assert answered(gateway.ask("DELETE", f"{path}/?brokerId={second_uuid}"))["brokerId"] == second_uuid
+    answered(gateway.ask("DELETE", f"/delete_broker/{third}"), 400)
+    answered(gateway.ask("DELETE", path))
+    for number in (first, second, third):
+        answered(gateway.ask("DELETE", f"/delete_broker/{number}"))
+
+
+@pytest.mark.parametrize(("stored", "name"), [("port", "port"), ("sent--a_20host", "a host"), (80 * "n", 80 * "n")])
+def test_refusal_calls_a_topic_by_its_name(gateway: Gateway, stored: str, name: str) -> None:
+    uuid = gateway.clusters.run("catalog", "topic", "register", "--name", stored).stdout.strip()
+    answered(gateway.post("/register_partition/", {"partitionId": next(numbers), "topicUUID": uuid}))
+    for key in (uuid, name.replace(" ", "%20")):
+        refused = answered(gateway.ask("DELETE", f"/delete_topic/{key}"), 400)
+        assert refused["message"].startswith(f"topic {name}: 1 partition refers to it")
+    refused = answered(gateway.post("/register_topic/", {"name": uuid}), 400)
+    assert refused["message"].startswith(f"topic {name} has this uuid")
 
 
 def test_client_gets_all_records_but_producers(gateway: Gateway) -> None:
@@ -320,7 +356,7 @@ def test_uuid_of_a_topic_is_refused_as_a_name(gateway: Gateway) -> None:
         (
             "/register_partition/",
             {"partitionId": 0, "topicUUID": "host", "addingReplicas": [-1]},
-            ["brokerId in addingR"],
+            ["addingReplicas.0: must be from 0 to"],
         ),
         ("/register_partition/", {"partitionId": 0, "topicUUID": "host"}, ["topic host: no such topic"]),
     ],

@@ -33,4 +33,4 @@ def test_change_needs_right_to_write(method: str, path: str) -> None:
 
 
 def test_all_changing_routes_are_known() -> None:
-    assert len(CHANGING) == 10
+    assert len(CHANGING) == 11

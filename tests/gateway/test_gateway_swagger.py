@@ -104,6 +104,19 @@ def test_page_changes_the_cluster_and_asks_no_other_host(tab, own, tmp_path):
         assert gateway.end() == 0
 
 
+def test_key_is_taken_as_it_is_typed_and_the_page_says_so(tab, own):
+    gateway = Gateway(own)
+    try:
+        assert [gateway.ask("PUT", f"/kv/{key}").code for key in ("%FF", "%25FF")] == [201, 201]
+        tab.ask("Page.navigate", url=f"{gateway.url}/docs")
+        assert execute(tab, "delete", "/kv/{key}", key="%FF") == 204
+        hint = tab.text('.opblock-delete [data-param-name="key"]')
+        assert "%FF is three characters" in hint and "/kv/?key=%FF" in hint
+        assert [gateway.get(f"/kv/?key={key}").code for key in ("%FF", "%25FF")] == [200, 404]
+    finally:
+        assert gateway.end() == 0
+
+
 @needs_nginx
 def test_page_works_with_a_root_path_a_prefix_and_a_login(tab, own, tmp_path):
     """Behind such a proxy, Swagger UI looked for the schema at the root of the host (vllm-project/vllm#2341)."""

@@ -40,6 +40,7 @@ _CODES: dict[type[ZraftError], int] = {
     StoreFull: 507,
 }
 METHODS = ["GET", "HEAD", "OPTIONS", "POST", "PUT", "PATCH", "DELETE"]
+_NO_OBJECT = "the body must be a JSON object, sent with the header Content-Type: application/json"
 GRACE_S = 1.0
 """Added to the timeout for one answer of the cluster, since a request may need several."""
 
@@ -109,7 +110,7 @@ class EnvelopeRoute(APIRoute):
             except RequestValidationError as error:
                 problem = _invalid(error)
             except HTTPException as error:
-                problem = Problem(error.status_code, str(error.detail), headers=dict(error.headers or {}))
+                problem = _refused(error)
             except ZraftError as error:
                 problem = Problem(http_code(error), str(error))
             return await self.refuse(request, problem)
@@ -125,7 +126,7 @@ def refuse_other_methods(router: APIRouter, path: str, *allowed: str) -> None:
         raise HTTPException(405, reason, {"Allow": ", ".join(allowed)})
 
     others = [method for method in METHODS if method not in allowed]
-    router.add_api_route(path, refuse, methods=others, include_in_schema=False)
+    router.add_api_route(path, refuse, methods=others, status_code=405, include_in_schema=False)
 
 
 def _late(request: Request, limit_s: float) -> Problem:
@@ -133,9 +134,24 @@ def _late(request: Request, limit_s: float) -> Problem:
     return Problem(503, f"the cluster did not answer within {limit_s:g} s; {hint}")
 
 
+def _refused(error: HTTPException) -> Problem:
+    if isinstance(error.__cause__, UnicodeDecodeError):  # FastAPI does not say why it cannot parse such a body.
+        return Problem(error.status_code, "the body is not valid JSON, because it is not in UTF-8")
+    return Problem(error.status_code, str(error.detail), headers=dict(error.headers or {}))
+
+
 def _invalid(error: RequestValidationError) -> Problem:
     """Describe the mistakes without the values that were sent, which can be long."""
     errors = [{"loc": list(each["loc"]), "msg": each["msg"], "type": each["type"]} for each in error.errors()]
-    # A location such as ["body", "a", "b"] is shown as "a.b", and ["body"] alone as "body".
-    reasons = [f"{'.'.join(map(str, each['loc'][1:])) or each['loc'][0]}: {each['msg']}" for each in errors]
-    return Problem(422, "; ".join(reasons), errors)
+    return Problem(422, "; ".join(map(_reason, error.errors())), errors)
+
+
+def _reason(mistake: dict[str, Any]) -> str:
+    """Describe one mistake. A location such as ``["body", "a", "b"]`` is shown as ``a.b``."""
+    match mistake:
+        case {"type": "json_invalid", "loc": (_, position), "ctx": {"error": why}}:
+            return f"the body is not valid JSON at character {position + 1}: {why.removesuffix(' at').removesuffix(' starting')}"
+        case {"type": "missing" | "model_attributes_type", "loc": ("body",)}:
+            return _NO_OBJECT
+    place, *names = mistake["loc"]
+    return f"{'.'.join(map(str, names)) or place}: {mistake['msg'].removeprefix('Value error, ')}"

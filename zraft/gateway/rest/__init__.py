@@ -5,4 +5,5 @@
 * `catalog` serves the catalog demo. `catalog_models` has its requests and records, and `topic_names` encodes names that
   the catalog would not accept.
 * `escort` serves the escort demo, with its views of nodes, elections and logs.
+* `parameters` refuses unknown parameters, and numbers that are out of range.
 """

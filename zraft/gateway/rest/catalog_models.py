@@ -1,7 +1,7 @@
 """The requests and records of the catalog in the form of an older metadata service."""
 
 import re
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable
 from typing import Annotated, Any, TypedDict
 
 from pydantic import (
@@ -15,8 +15,8 @@ from pydantic import (
     WrapValidator,
     model_validator,
 )
-from pydantic_core import InitErrorDetails, PydanticCustomError
 
+from zraft.gateway.rest.parameters import Within, unknown_fields
 from zraft.gateway.rest.topic_names import sent
 from zraft.machines.catalog.commands import (
     HOST_CHARS_MAX,
@@ -31,10 +31,9 @@ from zraft.machines.catalog.commands import (
 from zraft.machines.catalog.records import Broker, Partition, Producer, Record, RegistrationChange, Topic
 from zraft.text import LATEST_MS
 
-TIME_RULE = "must be a time such as 2026-01-31 12:00:00, in UTC, or seconds since 1970"
-_DIGITS = re.compile(r"[0-9]{1,19}")
-_UNKNOWN_SHOWN_MAX = 8
-_NAME_SHOWN_MAX = 64
+TIME_RULE = f"must be a time such as 2026-01-31 12:00:00, in UTC, or from 0 to {LATEST_MS // 1_000} seconds since 1970"
+_DIGITS = re.compile(r"-?[0-9]{1,100}")
+_IDS = Within(0, ID_MAX)
 _PORT_PATTERN = "^([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])$"
 
 
@@ -56,9 +55,7 @@ def _broker_name(value: Any) -> Any:
     name = _whole(value)
     if not isinstance(name, int | str):
         raise ValueError("must be the number or the uuid of a broker")  # noqa: TRY004 - as in `_whole`
-    if isinstance(name, int) and name.bit_length() >= 64:  # noqa: PLR2004 - what msgpack can hold
-        raise ValueError("is out of range")
-    return name
+    return _IDS.check(name) if isinstance(name, int) else name
 
 
 def _time(value: Any, validate: Callable[[Any], Any]) -> Any:
@@ -79,21 +76,19 @@ def _as_number_or_text(lowest: int, highest: int, pattern: str) -> WithJsonSchem
 
 
 _BROKER_SCHEMA = _as_number_or_text(0, ID_MAX, r"^([0-9]{1,9}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$")
-Id = Annotated[
-    int, Strict(), Field(ge=0, le=ID_MAX), BeforeValidator(_whole), _as_number_or_text(0, ID_MAX, "^[0-9]{1,9}$")
-]
+Id = Annotated[int, Strict(), _IDS, BeforeValidator(_whole), _as_number_or_text(0, ID_MAX, "^[0-9]{1,9}$")]
 """The number of a broker or a partition."""
 Port = Annotated[
     int,
     Strict(),
-    Field(ge=1, le=PORT_MAX),
+    Within(1, PORT_MAX),
     BeforeValidator(_whole),
     _as_number_or_text(1, PORT_MAX, _PORT_PATTERN),
 ]
 ProducerId = Annotated[
     int,
     Strict(),
-    Field(ge=0, le=PRODUCER_ID_MAX),
+    Within(0, PRODUCER_ID_MAX),
     BeforeValidator(_whole),
     _as_number_or_text(0, PRODUCER_ID_MAX, "^[0-9]{1,18}$"),
 ]
@@ -117,15 +112,6 @@ Text = Annotated[str, Field(max_length=1_000)]
 Seconds = Annotated[float, Strict(), Field(ge=0, le=LATEST_MS // 1_000)]
 """A time in seconds since 1970."""
 Echoed = Annotated[Any, Field(description="Ignored: answers have this field, so that a client may send it back.")]
-
-
-def unknown_fields(given: Iterable[str], known: Collection[str]) -> list[InitErrorDetails]:
-    """Return an error for each of the first few `given` names that are not `known`."""
-    hint = f"this request has {', '.join(known)}" if known else "this request has none"
-    kind = PydanticCustomError("extra_forbidden", "unknown field; {hint}", {"hint": hint})
-    # A name can be long, or have half of a surrogate pair.
-    names = [name[:_NAME_SHOWN_MAX].encode(errors="replace").decode() for name in given if name not in known]
-    return [{"type": kind, "loc": (name,), "input": None} for name in names[:_UNKNOWN_SHOWN_MAX]]
 
 
 class _Fields(BaseModel):
@@ -238,7 +224,7 @@ class Offset(_Fields):
 
     timestamp: Annotated[str | Seconds | None, WrapValidator(_time)] = None
     """The ``timestamp`` of an earlier answer; or another time, as text in UTC or in seconds since 1970."""
-    revision: Annotated[int, Strict(), Field(ge=0, le=(1 << 63) - 1)] | None = None
+    revision: Annotated[int, Strict(), Within(0, (1 << 63) - 1)] | None = None
     """The ``revision`` of an earlier answer; more exact than a time."""
     complete: Echoed = None
     records: Echoed = None

@@ -27,6 +27,7 @@ from zraft.gateway.access import Right, needs
 from zraft.gateway.backend import Backend
 from zraft.gateway.dependencies import Cluster
 from zraft.gateway.problems import EnvelopeRoute, Json, Problem, refuse_other_methods
+from zraft.gateway.rest.parameters import Within, check_query
 from zraft.machines.escort import commands
 from zraft.raft.types import Cause, NodeId, Term
 from zraft.text import iso, spoken
@@ -61,6 +62,10 @@ class EscortRoute(EnvelopeRoute):
         envelope = Envelope(status=str(problem.code), message=problem.reason)
         return Json(envelope.model_dump(), problem.code, problem.headers)
 
+    def check(self, request: Request) -> None:
+        """Refuse a parameter that would be ignored."""
+        check_query(self, request)
+
 
 def _errors(*codes: int) -> dict[int | str, dict[str, Any]]:
     """Return the documentation of the errors that a route can answer."""
@@ -68,7 +73,7 @@ def _errors(*codes: int) -> dict[int | str, dict[str, Any]]:
         400: "The request can never succeed.",
         403: "The page of another site sent this, or the user has no right to change data.",
         404: "There is no such node or term.",
-        422: "A parameter is invalid.",
+        422: "A parameter is unknown, repeated or invalid.",
         503: "No node answers, or there is no leader. The reason says whether a change may have happened.",
     }
     return {code: {"model": Envelope, "description": reasons[code]} for code in codes}
@@ -80,7 +85,7 @@ router = APIRouter(route_class=EscortRoute, tags=["nodes, elections and escort"]
 Ip = Annotated[
     str | None, Query(max_length=300, description="Only this node: its name, or its address with or without port.")
 ]
-OneTerm = Annotated[int | None, Query(ge=1, le=(1 << 63) - 1, description="Only this term.")]
+OneTerm = Annotated[Annotated[int, Within(1, (1 << 63) - 1)] | None, Query(description="Only this term.")]
 
 
 @router.get("/status")
@@ -258,13 +263,17 @@ async def _same_origin(request: Request) -> None:
         raise HTTPException(403, "a page of another site must not move the escort; send a POST request from a program")
 
 
-Distance = Annotated[float, Query(ge=-1_000_000, le=1_000_000, description="Units; at most three decimals count.")]
+Distance = Annotated[float, Within(-1_000_000, 1_000_000), Query(description="Units; at most three decimals count.")]
 
 
 @router.get("/nodes/move", dependencies=[needs(Right.WRITE), Depends(_same_origin)], responses=_errors(400, 403))
 @router.post("/nodes/move", dependencies=[needs(Right.WRITE)], responses=_errors(400, 403))
-async def move_nodes(backend: Cluster, x: Distance | None = None, y: Distance | None = None) -> Envelope:
+async def move_nodes(
+    backend: Cluster, request: Request, x: Distance | None = None, y: Distance | None = None
+) -> Envelope:
     """Move the leader by x and y, and with it all nodes. One of both may be missing."""
+    if (await request.body()).strip() not in (b"", b"{}"):
+        raise InvalidRequest("the body would be ignored; put x and y into the address: /nodes/move?x=1&y=2")
     if x is None and y is None:
         raise InvalidRequest("x and y are missing; put them into the address: /nodes/move?x=1&y=2")
     step = await backend.result(backend.client.escort.submit_move(x or 0, y or 0))
@@ -371,7 +380,7 @@ def _leader(period: LeaderPeriod) -> dict[str, Any]:
 
 # -- logs --------------------------------------------------------------------------------------------------------------
 
-Last = Annotated[int, Query(ge=1, le=LOG_ENTRIES_MAX, description="How many entries of each log, the newest first.")]
+Last = Annotated[int, Within(1, LOG_ENTRIES_MAX), Query(description="How many entries of each log, the newest first.")]
 
 
 @router.get("/logs", responses=_errors(400, 404))

@@ -27,10 +27,14 @@ _VALUE = {
     "text/plain": {"schema": {"type": "string"}, "example": "blue"},  # Swagger UI offers a text field for this type.
     "application/octet-stream": {"schema": {"type": "string", "format": "binary"}},
 }
+_ABOUT_KEY = (
+    "The key. Type it as it is, with its slashes: this page does the percent-encoding, so `%FF` is three characters "
+    "here. For a key that is not UTF-8, or is `.` or `..`, use curl with an address such as `/kv/?key=%FF`."
+)
 _PARAMETERS = [
     {"name": name, "in": place, "required": place == "path", "description": about, "schema": {"type": "string"}}
     for name, place, about in (
-        ("key", "path", "The key, with slashes; %FF is the byte 255. /kv/?key=KEY means the same."),
+        ("key", "path", _ABOUT_KEY),
         ("If-Match", "header", "Only if the key has one of these tags; * if it exists."),
         ("If-None-Match", "header", "Only if the key has none of these tags; * if it does not exist."),
     )

@@ -10,6 +10,7 @@ from pydantic import BaseModel, ConfigDict
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.problems import METHODS, EnvelopeRoute, Json, Problem, refuse_other_methods
+from zraft.gateway.rest.parameters import check_query
 from zraft.gateway.settings import Settings
 from zraft.raft.types import Role
 from zraft.wire.requests import Status
@@ -89,6 +90,10 @@ class RaftRoute(EnvelopeRoute):
         )
         return Json(ErrorAnswer(error=fields).model_dump(), code, problem.headers)
 
+    def check(self, request: Request) -> None:
+        """Refuse a parameter, since none can choose another node."""
+        check_query(self, request)
+
 
 def refusal(settings: Settings, code: int, reason: str) -> dict[str, Any]:
     """Return the envelope for a request that has no right to know anything of the cluster."""
@@ -126,7 +131,7 @@ for _path in ("", "/"):
     refuse_other_methods(router, _path, "GET")
 
 
-@router.api_route("/{path:path}", methods=METHODS, include_in_schema=False)
+@router.api_route("/{path:path}", methods=METHODS, status_code=HTTPStatus.NOT_FOUND, include_in_schema=False)
 async def refuse_path(path: str) -> None:
     """Refuse other paths in the envelope."""
     raise HTTPException(HTTPStatus.NOT_FOUND, "there is nothing under this path; /docs lists all operations")
