@@ -160,7 +160,7 @@ def test_partition_of_several_topics_needs_topic(gateway: Gateway) -> None:
     refused = answered(gateway.ask("DELETE", f"/delete_partition/{number}"), 409)
     names = [answered(gateway.get(f"/get_topic/{uuid}"))["name"] for uuid in topics]
     assert refused["message"].startswith("2 topics have a partition")
-    assert refused["message"].endswith(" or ".join(names))
+    assert refused["message"].endswith(" or ".join(sorted(names)))
     deleted = answered(gateway.ask("DELETE", f"/delete_partition/{number}?topicUUID={topics[0]}"))
     assert deleted["topicUUID"] == topics[0]
     assert answered(gateway.get(f"/get_partition/{number}"))["topicUUID"] == topics[1]

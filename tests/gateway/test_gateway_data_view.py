@@ -23,7 +23,7 @@ from zraft.gateway.ui import data_view, key_list, lock_list, write_rate
 from zraft.gateway.ui.key_list import ROWS, TEXT_BYTES, KeyList, beginning, typed
 from zraft.gateway.ui.shown_text import shown
 from zraft.gateway.ui.write_rate import Sample, WriteRate, spans
-from zraft.machines.kv.commands import printable
+from zraft.machines.kv.commands import KeyValue, Range, printable
 
 MIB = 1 << 20
 
@@ -128,6 +128,62 @@ def test_pages_have_each_key_once_in_both_directions(site: Site, prefix: bytes, 
     while page["before"]:
         page, before = listed(site, prefix=text, start=page["start"], back=True), max(0, before - ROWS)
         assert (names(page), page["before"], page["count"]) == (wanted[before : before + ROWS], before, count)
+
+
+def lister_of(pattern: str) -> KeyList:
+    """Return the list of a store that has a key of a lock for each L in `pattern`, and another key for each k."""
+    blank = dict.fromkeys(KeyValue.__struct_fields__, 0) | {"value": b""}
+    entries = [
+        KeyValue(**blank | {"key": b"%04d/1" % at, "lease": int(each == "L")}) for at, each in enumerate(pattern)
+    ]
+
+    async def read(query: Range) -> SimpleNamespace:
+        found = [each for each in entries if query.key <= each.key < (query.end or b"\xff")]
+        found = found[::-1] if query.descending else found
+        return SimpleNamespace(entries=found[: query.limit], more=len(found) > query.limit, count=len(found))
+
+    return KeyList(SimpleNamespace(kv=SimpleNamespace(read=read)))
+
+
+@pytest.mark.parametrize(
+    ("pattern", "rows"),
+    [
+        (30 * "L" + 30 * "k", [25, 5]),
+        (25 * "k" + 30 * "L", [25]),
+        (60 * "LLLk", [25, 25, 10]),
+        (30 * "L", [0]),
+        ("k" + 700 * "L" + "k", [1, 0, 1]),
+    ],
+    ids=range(5),
+)
+def test_keys_of_locks_take_no_room_on_a_page(pattern: str, rows: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(key_list, "SPAN_MAX", 300)
+
+    def page(start: str, *, back: bool = False) -> dict[str, Any]:
+        return asyncio.run(lister_of(pattern).page(b"", start.encode(), back=back, fold=True))
+
+    pages = [page("")]
+    while pages[-1]["next"] is not None:
+        pages.append(page(pages[-1]["next"]))
+    wanted = [f"{at:04}/1" for at, each in enumerate(pattern) if each == "k"]
+    assert [len(each["rows"]) for each in pages] == rows
+    assert [key for each in pages for key in names(each)] == wanted
+    assert sum(each["of_locks"] for each in pages) == pattern.count("L")
+    assert pages[-1]["before"] + pages[-1]["covered"] == pages[-1]["count"] == len(pattern)
+    backwards = [page("", back=True)]
+    while backwards[-1]["before"]:
+        backwards.append(page(backwards[-1]["start"], back=True))
+    assert (len(backwards), len(backwards[0]["rows"])) == (len(rows), rows[0])
+    assert sorted({key for each in backwards for key in names(each)}) == wanted
+
+
+def test_page_that_shows_locks_has_a_limit() -> None:
+    page = asyncio.run(lister_of(300 * "L").page(b"", b"", back=False))
+    assert (len(page["rows"]), page["next"]) == (key_list.ROWS_MAX, f"{key_list.ROWS_MAX:04}/1")
+
+
+def test_page_that_has_only_locks_left_becomes_the_last() -> None:
+    assert names(asyncio.run(lister_of("kLL").page(b"", b"0001", back=False, fold=True))) == ["0000/1"]
 
 
 @pytest.mark.processes

@@ -25,6 +25,7 @@ from tests.keys.keyed_cluster import keyed_cluster
 from tests.support.awaiting import eventually
 from tests.support.ports import free_port
 from zraft import DistDict
+from zraft.client.transactions import Delete
 
 pytestmark = [
     pytest.mark.processes,
@@ -226,6 +227,93 @@ def test_back_returns_to_the_same_page_of_keys(browser: Browser, site: Site) -> 
         tab.run("history.back()")
         tab.until("#range", "26 to 50 of")
         assert tab.run("document.getElementById('prefix').value") == "users/"
+
+
+def test_back_undoes_each_turn_of_the_page(browser: Browser, site: Site) -> None:
+    with opened(browser, site.gateway.url) as tab:
+        tab.until("#level", "OK")
+        tab.run("location.hash = '#data?prefix=users/'")
+        tab.until("#range", "1 to 25 of")
+        tab.run("for (const _ of 'ab') document.getElementById('next').click()")  # Both before the answer.
+        tab.until("#range", "26 to 50 of")
+        click(tab, "#last")
+        tab.until("#range", f"to {USERS:,} of")
+        for step, shown in (("back", "26 to 50 of"), ("back", "1 to 25 of"), ("forward", "26 to 50 of")):
+            tab.run(f"history.{step}()")
+            tab.until("#range", shown)
+            assert tab.run("document.getElementById('keys').checkVisibility()")
+
+
+@pytest.mark.parametrize("width", [1400, 390])
+def test_back_returns_to_the_row_whose_value_was_opened(browser: Browser, site: Site, width: int) -> None:
+    """The browser has not kept the page, and the list of locks above or beside the keys grows while it loads."""
+    link = "#keys tr:nth-child(20) a"
+    top = f"document.querySelector('{link}')?.getBoundingClientRect().top"
+    with (
+        site.client.lock("a"),
+        site.client.lock("b"),
+        opened(browser, f"{site.gateway.url}/#data?prefix=users/", width=width, height=400) as tab,
+    ):
+        loaded = (("#range", "1 to 25 of"), ("#lock-count", "2 locks"), ("#level", "OK"))
+        for selector, words in loaded:
+            tab.until(selector, words)
+        tab.run(f"document.querySelector('{link}').scrollIntoView({{block: 'center'}})")
+        tab.run("addEventListener('unload', () => {})")
+        before = tab.run(top)
+        assert tab.run("scrollY") > 200
+        click(tab, link)
+        tab.until("body > pre", "user 19")
+        tab.run("history.back()")
+        for selector, words in loaded:
+            tab.until(selector, words)
+        assert tab.run(top) == pytest.approx(before, abs=3)
+        assert tab.run("document.activeElement.textContent") == "users/000019"
+
+
+def test_text_has_its_own_direction(browser: Browser, site: Site) -> None:
+    """An escape or a label before it does not count."""
+    persian = f"{TEXTS[0]} zraft {TEXTS[0]}"
+    site.client.kv.put("dir/1", persian)
+    site.client.kv.put("dir/2", f"\n{persian}")
+    DistDict(site.client, "dir/")["3"] = persian
+    site.client.kv.put("dir/4", f"zraft {TEXTS[0]}")
+    site.client.kv.put(persian, "v")
+    directions = "[...document.querySelectorAll('%s')].map((each) => getComputedStyle(each).direction)"
+    with site.client.lock(persian), opened(browser, f"{site.gateway.url}/#data?prefix=dir/") as tab:
+        tab.until("#range", "4 keys")
+        assert tab.run(directions % "#keys code") == ["rtl", "rtl", "rtl", "ltr"]
+        tab.run(f"location.hash = '#data?prefix={TEXTS[0]}'")
+        tab.until("#keys a", persian)
+        tab.until("#locks", persian)
+        assert set(tab.run(directions % "#prefix, #keys a, #locks li:last-child .name")) == {"rtl"}
+    site.client.kv.transaction(then=[Delete("dir/", prefix=True), Delete(persian)])
+
+
+@pytest.mark.parametrize("back", ["document.getElementById('to-data').click()", "history.back()"])
+def test_prefix_survives_a_switch_of_tabs_right_after_it(browser: Browser, site: Site, back: str) -> None:
+    with opened(browser, f"{site.gateway.url}/#data") as tab:
+        tab.until("#range", "1 to 25 of")
+        tab.run("""document.getElementById('prefix').focus(); document.execCommand('insertText', false, 'users/00001');
+            document.getElementById('to-cluster').click()""")
+        tab.until("#nodes", "LEADER")
+        tab.run(back)
+        tab.until("#range", "10 keys")
+        assert tab.run("document.getElementById('prefix').value") == "users/00001"
+
+
+def test_page_is_full_although_many_locks_are_held(browser: Browser, site: Site) -> None:
+    rows = "document.querySelectorAll('#keys tr').length"
+    with ExitStack() as stack:
+        for number in range(30):
+            stack.enter_context(site.client.lock(f"users/000000-{number}"))
+        tab = stack.enter_context(opened(browser, f"{site.gateway.url}/#data?prefix=users/"))
+        tab.until("#range", f"1 to 55 of {USERS + 30:,} keys, with 30 hidden")
+        assert tab.run(rows) == 25 and "users/000024" in tab.text("#keys")
+        tab.run("document.getElementById('unfold').click()")
+        tab.until("#keys", "users/000000-")
+        assert (tab.run(rows), tab.text("#range")) == (55, f"1 to 55 of {USERS + 30:,} keys")
+        click(tab, "#next")
+        tab.until("#keys tr", "users/000025")
 
 
 def test_view_shows_the_data_of_the_user_first(browser: Browser) -> None:

@@ -150,7 +150,8 @@ def _reason(mistake: dict[str, Any]) -> str:
     """Describe one mistake. A location such as ``["body", "a", "b"]`` is shown as ``a.b``."""
     match mistake:
         case {"type": "json_invalid", "loc": (_, position), "ctx": {"error": why}}:
-            return f"the body is not valid JSON at character {position + 1}: {why.removesuffix(' at').removesuffix(' starting')}"
+            why = why.removesuffix(" at").removesuffix(" starting")  # Python would go on with the position.
+            return f"the body is not valid JSON at character {position + 1}: {why}"
         case {"type": "missing" | "model_attributes_type", "loc": ("body",)}:
             return _NO_OBJECT
     place, *names = mistake["loc"]

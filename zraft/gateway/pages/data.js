@@ -71,16 +71,16 @@ function drawLocks({locks, count, age_s: ageS}) {
 
 function drawLock({name, taken_by: takenBy, places, count}) {
   const queue = places.map(drawContender);
-  if (takenBy !== null) queue.unshift(queueItem('taken', 'by the key ', make('code', {}, ...marked(takenBy))));
+  if (takenBy !== null) queue.unshift(queueItem('taken', 'by the key ', make('code', {dir: 'auto'}, ...marked(takenBy))));
   if (count > places.length) queue.push(queueItem('', `and ${number(count - places.length)} more`));
-  return make('li', {}, make('code', {class: 'name'}, ...marked(name)), make('ol', {}, ...queue));
+  return make('li', {}, make('code', {class: 'name', dir: 'auto'}, ...marked(name)), make('ol', {}, ...queue));
 }
 
 function drawContender({holds, host, pid, token, lease, value, is_cut: isCut, kind, since_ms: sinceMs}) {
   const since = sinceMs ? ` since ${new Date(sinceMs).toISOString().slice(0, 19).replace('T', ' ')} UTC` : '';
   const who = host === null ? [`lease ${lease}`] : [...marked(host), `, pid ${pid}`];
   return queueItem(holds ? 'holds' : 'waits', make('bdi', {}, ...who), ' ', make('span', {class: 'aside'}, `${kind ? `${kind}${since}, ` : ''}token ${token}`),
-    ...(value ? [make('code', {class: 'value'}, ...marked(value), isCut ? '…' : '')] : []));
+    ...(value ? [make('code', {class: 'value', dir: 'auto'}, ...marked(value), isCut ? '…' : '')] : []));
 }
 
 function queueItem(does, ...about) {

@@ -25,7 +25,7 @@ export function shape(tag, values = {}, ...children) {
 }
 
 // Returns the children for a text of the store. That is a string, or a list in which plain text and escapes alternate.
-export const marked = (text) => [text].flat().map((piece, at) => (at % 2 ? make('span', {class: 'escape'}, piece) : piece));
+export const marked = (text) => [text].flat().map((piece, at) => (at % 2 ? make('span', {class: 'escape', dir: 'ltr'}, piece) : piece));
 
 export const number = (value) => value.toLocaleString('en-US', {maximumFractionDigits: 3});
 

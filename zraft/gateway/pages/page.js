@@ -326,7 +326,7 @@ function connect() {
 }
 
 document.addEventListener('visibilitychange', drawView);
-addEventListener('hashchange', drawView);
+addEventListener('popstate', drawView); // Unlike hashchange, it also comes between two pages of keys.
 setInterval(drawDue, 1000);
 drawView();
 connect();

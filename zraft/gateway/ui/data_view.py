@@ -57,11 +57,13 @@ async def show_logs(request: Request, columns: int = NEWEST) -> Json:
 
 
 @router.get("/keys")
-async def list_keys(request: Request, *, prefix: str = "", start: str = "", back: bool = False) -> Json:
+async def list_keys(
+    request: Request, *, prefix: str = "", start: str = "", back: bool = False, fold: bool = False
+) -> Json:
     """List some keys. `KeyList.page` describes the parameters; `start` is in percent-encoding, as in its answers."""
     keys: KeyList = request.app.state.key_list
     first = unquote_to_bytes(start)
-    return Json(await keys.page(await keys.meant(prefix, first), first, back=back), headers=_HEADERS)
+    return Json(await keys.page(await keys.meant(prefix, first), first, back=back, fold=fold), headers=_HEADERS)
 
 
 @router.get("/locks")

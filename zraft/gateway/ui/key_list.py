@@ -23,7 +23,11 @@ from zraft.machines.kv.commands import KeyValue, Range, end_of_prefix
 from zraft.text import size_text
 
 ROWS = 25
-"""How many keys are shown at a time."""
+"""How many keys are shown at a time, apart from those of locks and elections."""
+SPAN_MAX = 5_000
+"""How many keys a page covers at most, if it leaves out those of locks and elections."""
+ROWS_MAX = 250
+"""How many it covers at most if it shows them."""
 TEXT_BYTES = 240
 """How much of a text value is shown."""
 BINARY_BYTES = 24
@@ -50,6 +54,16 @@ class _Shown(NamedTuple):
 _UNREAD = _Shown(0, None)
 
 
+class _Span(NamedTuple):
+    """The keys that one page covers, without their values."""
+
+    entries: list[KeyValue]
+    next: bytes | None
+    """The key that follows them; None at the end of the range."""
+    total: int
+    """How many keys the range has; 0 if it was read backwards."""
+
+
 class KeyList:
     """Lists keys for all pages."""
 
@@ -67,32 +81,50 @@ class KeyList:
         found = await self._store.kv.read(Range(plain, end_of_prefix(plain), limit=1, keys_only=True, uncounted=True))
         return plain if found.entries else escaped
 
-    async def page(self, prefix: bytes, start: bytes, *, back: bool) -> dict[str, Any]:
+    async def page(self, prefix: bytes, start: bytes, *, back: bool, fold: bool = False) -> dict[str, Any]:
         """Return the keys from `start` on, how many there are, and how many come before them.
 
         Only keys with `prefix` count. If there are none from `start` on, the last ones are returned. With `back`,
         return the keys before `start` instead, or the last ones if `start` is empty. The answer has ``start`` and
         ``next`` in percent-encoding.
+
+        The keys of locks and elections come on top of `ROWS` others. With `fold`, they get no rows.
         """
         if start and not start.startswith(prefix):
             raise InvalidRequest("start must begin with prefix")
-        read = self._store.kv.read
         low = prefix or b"\0"  # A zero byte is the lowest key.
         high = end_of_prefix(prefix)
+        keys_max = SPAN_MAX if fold else ROWS_MAX
         if back:
-            earlier = await read(Range(low, start or high, limit=ROWS, descending=True, keys_only=True, uncounted=True))
-            start = earlier.entries[-1].key if earlier.more else b""
-        found = await read(Range(start or low, high, limit=ROWS, keys_only=True))
-        if start and not found.entries and not back:
-            return await self.page(prefix, b"", back=True)
-        count_before = (await read(Range(low, start, count_only=True))).count if start else 0
+            earlier = await self._span(low, start or high, keys_max, descending=True)
+            start = b"" if earlier.next is None else earlier.entries[-1].key
+        span = await self._span(start or low, high, keys_max, descending=False)
+        listed = [entry for entry in span.entries if not (fold and _is_lock(entry))]
+        if start and not listed and span.next is None and not back:
+            return await self.page(prefix, b"", back=True, fold=fold)
+        count_before = (await self._store.kv.read(Range(low, start, count_only=True))).count if start else 0
         return {
-            "rows": await self._rows(found.entries),
+            "rows": await self._rows(listed),
+            "covered": len(span.entries),
+            "of_locks": sum(map(_is_lock, span.entries)),
             "before": count_before,
-            "count": count_before + found.count,
+            "count": count_before + span.total,
             "start": quote(start),
-            "next": None if found.next is None else quote(found.next),
+            "next": None if span.next is None else quote(span.next),
         }
+
+    async def _span(self, low: bytes, high: bytes, keys_max: int, *, descending: bool) -> _Span:
+        """Return the keys at one end of a range: `ROWS` ordinary ones, and those of locks around them."""
+        limit = ROWS + 1
+        while True:
+            query = Range(low, high, limit=limit, descending=descending, keys_only=True, uncounted=descending)
+            found = await self._store.kv.read(query)
+            ordinary = [at for at, entry in enumerate(found.entries) if not _is_lock(entry)]
+            if len(ordinary) > ROWS or not found.more or limit > keys_max:
+                break
+            limit = min(8 * limit, keys_max + 1)
+        end = ordinary[ROWS] if len(ordinary) > ROWS else keys_max
+        return _Span(found.entries[:end], found.entries[end].key if end < len(found.entries) else None, found.count)
 
     async def _rows(self, listed: list[KeyValue]) -> list[dict[str, Any]]:
         """Return the rows of entries that were read without their values. Past `READ_BYTES`, rows get no value."""
@@ -126,6 +158,10 @@ class KeyList:
             self._kept.popitem(last=False)
 
 
+def _is_lock(entry: KeyValue) -> bool:
+    return is_lock_key(entry.key, entry.lease)
+
+
 def _row(entry: KeyValue, shown: _Shown) -> dict[str, Any]:
     return {
         "key": shown_text.shown(entry.key),
@@ -135,7 +171,7 @@ def _row(entry: KeyValue, shown: _Shown) -> dict[str, Any]:
         "mod_revision": entry.mod_revision,
         "version": entry.version,
         "lease": f"{entry.lease:x}" if entry.lease else None,
-        "is_lock": is_lock_key(entry.key, entry.lease),
+        "is_lock": _is_lock(entry),
     }
 
 
