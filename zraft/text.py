@@ -4,7 +4,7 @@ import json
 import os
 import re
 from bisect import bisect_left
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime, time, timedelta
 
 _CONTROLS = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
@@ -19,6 +19,16 @@ def one_line(text: str) -> str:
     So text from outside cannot move the cursor or change colours.
     """
     return text if text.isprintable() else text.translate(_ONE_LINE)
+
+
+def in_name_order(names: Iterable[str]) -> list[str]:
+    """Return names sorted as people expect: ``n2`` comes before ``n10``."""
+
+    def key(name: str) -> tuple[list[str | int], str]:
+        pieces = re.split(r"(\d+)", name)  # The numbers are at the odd positions.
+        return [int(piece) if position % 2 else piece for position, piece in enumerate(pieces)], name
+
+    return sorted(names, key=key)
 
 
 def common_prefix[Text: (bytes, str)](one: Text, other: Text) -> Text:

@@ -141,7 +141,7 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.voter }} is unfit: {{ with printf "zraft_voter_unfit{job=%q,voter=%q} == 1" $labels.job $labels.voter | query }}{{ . | first | label "reason" }}{{ end }}.'
+          summary: '{{ $labels.voter }} is not ready to run the job: {{ with printf "zraft_voter_unfit{job=%q,voter=%q} == 1" $labels.job $labels.voter | query }}{{ . | first | label "reason" }}{{ end }}.'
 
       - alert: ZraftJobStopped
         expr: max by (job) (zraft_job_stopped_seconds) >= 3600

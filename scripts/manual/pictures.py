@@ -118,7 +118,7 @@ def photograph_partition(directory: Path | None) -> None:
         tab.run("location.hash = ''")
         tab.look(*WINDOW, still=True)
         with closing(Terminal("--config", str(file))) as monitor:
-            monitor.shows("keep writing")
+            monitor.shows("write demo keys")
             monitor.press("e")
             leader, index = cut_off_while_writing(tab, clusters)
             click(tab, f'#logs [data-node="{leader}"][data-index="{index}"]')

@@ -67,7 +67,7 @@ def test_check_describes_programs_and_handover_time(shell: Shell) -> None:
         "                timeout 3 s, retried after a failure, which blocks a failover",
         f"Health check:   {shell.script} -q",
         "                every 2 s, timeout 5 s",
-        "                unfit after 3 failures in a row, fit after 4 successes",
+        "                fails after 3 failures in a row, recovers after 4 successes",
         "If the leader's host is lost, the next leader waits 12.2 s:",
         "    3 s  follower hook timeout (--follower-timeout)",
         "    6 s  grace period, with margins (--grace)",

@@ -120,14 +120,47 @@ def test_replace_of_an_unknown_member_is_refused(shell: Shell) -> None:
 
 def test_member_list_shows_all_members(shell: Shell) -> None:
     assert shell.run("list").splitlines() == [
-        "NODE  ROLE     LEADER  LOG  ANSWERS  PEER               NOTE",
+        "NODE  ROLE     LEADER  LOG  ANSWERS  PEER",
         "n1    voter    yes     7/7  yes      tcp://127.0.0.1:1",
-        "n2    voter    no      0/7  no       -                  has lost its data: zraft member replace n2",
-        "n4    learner  no      5/7  yes      tcp://127.0.0.1:1  replaces n2",
-        "n5    learner  no      7/7  yes      tcp://127.0.0.1:1  to promote: zraft member promote n5",
+        "n2    voter    no      0/7  no       -",
+        "n4    learner  no      5/7  yes      tcp://127.0.0.1:1",
+        "n5    learner  no      7/7  yes      tcp://127.0.0.1:1",
+        "n2: has lost its data: zraft member replace n2",
+        "n4: replaces n2",
+        "n5: to promote: zraft member promote n5",
         "a membership change is in progress",
     ]
     assert shell.asked == [MembersRequest(0)]
+
+
+def drained_on(host: str | None, peer: str) -> Reply:
+    at = Endpoints(peer, AT.client, AT.events)
+    member = Member("web-frankfurt-1", "voter", False, None, None, 12_345, True, False, at, host=host, drained=True)
+    return Reply(0, Outcome.DONE, msgspec.to_builtins(Members("web2", 3, 12_345, False, (member,))))
+
+
+@pytest.mark.parametrize(
+    ("columns", "host", "peer", "last_headers", "hidden"),
+    [
+        (80, None, "tcp://192.168.100.101:7100", ["PEER"], ""),
+        (79, None, "tcp://192.168.100.101:7100", [], "PEER"),
+        (80, None, "tcp://web-frankfurt-1.prod.example.com:7100", [], "PEER"),
+        (80, "web-1.example.com", "tcp://10.0.0.1:7100", ["HOST"], "PEER"),
+        (80, "ip-10-0-0-1.eu-central-1.compute.internal", "tcp://10.0.0.1:7100", ["PEER"], "HOST"),
+        (80, "ip-10-0-0-1.eu-central-1.compute.internal", f"ipc:///{'deep/' * 15}n1.peer", [], "PEER and HOST"),
+        (250, "web-1.example.com", f"ipc:///{'deep/' * 15}n1.peer", ["PEER", "HOST", "NOTE"], ""),
+    ],
+)
+def test_table_fits_the_width_and_cuts_nothing(shell, monkeypatch, *, columns, host, peer, last_headers, hidden):
+    monkeypatch.setenv("COLUMNS", str(columns))
+    shell.answer = drained_on(host, peer)
+    text = shell.run("list")
+    lines = text.splitlines()
+    assert max(map(len, lines)) <= columns
+    assert lines[0].split() == ["NODE", "ROLE", "LEADER", "LOG", "ANSWERS", *last_headers]
+    assert (peer in text) == ("PEER" in last_headers)
+    assert text.count("zraft member undrain web-frankfurt-1") == 1
+    assert f"no room for {hidden};" in shell.said if hidden else not shell.said
 
 
 def test_member_list_prints_json(shell: Shell) -> None:

@@ -61,6 +61,20 @@ def test_short_failover_needs_the_hook_on_each_answering_voter_with_the_job(conf
     assert ("about 2 s" if expected[0] == SHORT else "about 89.0 s") in line
 
 
+@pytest.mark.parametrize(
+    ("loss", "ending"),
+    [
+        (HostLoss(8_900, "hooks.grace_ms"), "8.9 s if its host is lost"),
+        (HostLoss(382_900, "hooks.follower.timeout_ms"), "382.9 s if its host is lost; less with --managed"),
+        (HostLoss(123_000, "hooks.grace_ms"), "123.0 s if its host is lost; zraft help failover"),
+    ],
+)
+def test_line_on_the_failover_is_short(config, running, loss, ending):
+    lines = table(config, reporting(running, [loss] * 3), colour=False)
+    (line,) = [each for each in lines if each.startswith("Failover: ")]
+    assert line.endswith(ending) and len(line) <= 80
+
+
 def test_display_of_one_node_counts_the_other_voters(config, running):
     answers = reporting(running, (HOOK, PLAIN, HOOK))
     shown = {"n1": answers["n1"]}
@@ -78,4 +92,4 @@ def test_commands_for_one_node_ask_its_standbys():
         own = hosts.cluster.run("status", first, "--json", ZRAFT_DIR=first).stdout
         checked = json.loads(hosts.cluster.run("hooks", "check", "--json", ZRAFT_DIR=first).stdout)["handover"]
         assert predicted(own)[0] > checked["waits_ms"] > checked["power_off_ms"]
-        assert "after the loss of its host" in hosts.on(first, "monitor", "--once", "--node", first)
+        assert "if its host is lost" in hosts.on(first, "monitor", "--once", "--node", first)

@@ -170,7 +170,7 @@ def test_status_of_one_node_shows_newest_entries(start, cluster_file):
         "  commit index      8 (applied 8, last 9)",
         "  election timeout  120/731 ms",
         "  uptime            12s (pid 4321)",
-        "  version           zraft 0.1.0, Python ?, feature level 0",
+        "  version           zraft 0.1.0, Python ?",
         "  log, newest first (* committed and applied)",
         "    9@3  command     kv put a=1",
         "  * 8@3  noop        n1",

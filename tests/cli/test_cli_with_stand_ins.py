@@ -190,7 +190,7 @@ def test_run_of_the_job_says_why_it_is_not_ready():
 
 def test_controls_offer_to_write(monkeypatch):
     monkeypatch.setattr(controls.faults, "targets", lambda *_, **__: ["n1"])
-    assert controls.Controls(None).line(SimpleNamespace(is_supervised=True), None).startswith(" W keep writing")
+    assert controls.Controls(None).line(SimpleNamespace(is_supervised=True), None).startswith(" W write demo keys")
 
 
 def test_earlier_events_arrive_at_the_start_of_a_replay():
@@ -319,8 +319,8 @@ def test_watch_cleans_up_before_a_signal_ends_it(monkeypatch):
     ("targets", "line"),
     [
         ([], ""),
-        (["n1"], " W keep writing  n1: K kill  S stop  P pause"),
-        (["n2"], " W keep writing  up/down: select a node to kill, stop, pause or isolate"),
+        (["n1"], " W write demo keys  n1: K kill  S stop  P pause"),
+        (["n2"], " W write demo keys  up/down: select a node to kill, stop, pause or isolate"),
     ],
 )
 def test_controls_offer_faults_only_for_a_target(monkeypatch, targets, line):

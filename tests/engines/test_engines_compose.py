@@ -170,27 +170,36 @@ def test_compose_leader_is_named_while_paused_and_scripts_never_overlap(project)
     project.zraft("verify")
 
 
+def fingerprints(project):
+    found = set(re.findall(r'"secrets": \[\s*"(\w+)"', project.zraft("status --json")))
+    assert found
+    return found
+
+
 def test_compose_secret_changes_in_three_rounds(project):
     project.run("docker compose up --detach --wait")
-    before = project.has_voters(3).split("Secret:")[1].split()[0]
+    project.has_voters(3)
+    before = fingerprints(project)
     for step in ("add", "switch", "drop"):
         assert "copy it to all" not in project.run(f"docker compose run --rm secret zraft secret {step}")
         for replica in project.replicas():
             project.run(f"docker restart {replica}; docker exec {replica} zraft health --ready --timeout 60")
         if step == "add":
             project.run("docker compose run --rm --no-deps key")
-    assert before not in project.has_voters(3)
+    project.has_voters(3)
+    assert before.isdisjoint(fingerprints(project))
     project.until(f"{CURL}/readyz", "code=200")
 
 
 def test_compose_volumes_of_the_last_release_come_up_with_data_and_secret(project):
     old = Project(project.box, "old")
     old.run("docker compose up --detach --build; docker compose exec node zraft kv put greeting hello")
-    secret, keys = (old.zraft(words).split()[-1] for words in ("status | grep -i ^secret", "key list"))
+    secrets = fingerprints(old)
+    keys = old.zraft("key list").split()[-1]
     old.run("docker compose down")
     project.run("docker compose up --detach --build --wait")
-    found = [project.zraft(words).split()[-1] for words in ("kv get greeting", "status | grep -i ^secret", "key list")]
-    assert found == ["hello", secret, keys]
+    found = [project.zraft(words).split()[-1] for words in ("kv get greeting", "key list")]
+    assert found == ["hello", keys] and fingerprints(project) == secrets
     project.until(f"{CURL}/nodes/position", "code=200")
 
 

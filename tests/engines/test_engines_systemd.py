@@ -235,7 +235,7 @@ def test_systemd_runs_a_job_of_a_virtual_environment_through_deployments_and_reb
         serves("2")
     standby = min({*ADDRESSES} - {hosts.leader()})
     hosts.run(standby, "mv releases/2/venv gone")
-    hosts.until("a", "zraft status", f"{standby} is unfit: it cannot start the job")
+    hosts.until("a", "zraft status", f"{standby} is not ready to run the job: it cannot start the job")
     hosts.run(standby, "mv gone releases/2/venv")
     serves("2")
 

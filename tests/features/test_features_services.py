@@ -134,7 +134,7 @@ def test_json_log_has_rejected_votes_and_lost_heartbeats() -> None:
     assert ("INFO", "vote refused to n2 in term 1: voted for n1") in voter.lines
     old = cluster.settled()
     cluster.isolate(old.id)
-    cluster.run(500)
+    cluster.run(800)
     assert any(
         level == "WARNING" and line.startswith("no quorum answered heartbeat round ") for level, line in old.lines
     )

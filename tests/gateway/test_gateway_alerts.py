@@ -155,7 +155,10 @@ def test_alerts_fire_in_their_situation_alone(situation: str, tmp_path: Path) ->
     query = 'sum without (alertstate, severity) (ALERTS{alertstate="firing"})'
     test = {"input_series": given, "promql_expr_test": [{"expr": query, "eval_time": "20m", "exp_samples": samples}]}
     if "ZraftNodeUnfit" in firing:
-        labels, summary = {"job": "zraft", "voter": "n2", "severity": "warning"}, "n2 is unfit: its health check fails."
+        labels, summary = (
+            {"job": "zraft", "voter": "n2", "severity": "warning"},
+            "n2 is not ready to run the job: its health check fails.",
+        )
         alert = {"exp_labels": labels, "exp_annotations": {"summary": summary}}
         test["alert_rule_test"] = [{"eval_time": "20m", "alertname": "ZraftNodeUnfit", "exp_alerts": [alert]}]
     (tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(FILE)], "tests": [{"interval": "1m"} | test]}))

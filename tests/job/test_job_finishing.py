@@ -79,7 +79,7 @@ def test_fault_is_reported_instead_of_the_plan():
     service["n1"].set_check(link_failure="eth1 is down")
     watch.take(later(service, 100), 1)
     assert "a fault cut the stop short" in notes[-1]
-    assert endings(service) == ["n1 became unfit (a fault cut the planned stop short)"]
+    assert endings(service) == ["n1 could not keep the job (a fault cut the planned stop short)"]
 
 
 def test_watch_gives_up_once_the_job_has_finished_without_a_successor():

@@ -108,7 +108,7 @@ def test_check_of_the_manual_reports_a_copy_on_a_standby(cluster: Cluster) -> No
     standby = standby_of(settled(cluster, redis))
 
     shell(cluster, f"supervisorctl -c supervisord.conf start redis:{standby}")
-    eventually("the copy is reported", lambda: f"{standby} is unfit" in cluster.run("status").stdout)
+    eventually("the copy is reported", lambda: f"{standby} is not ready to run the job" in cluster.run("status").stdout)
     status = " ".join(cluster.run("status", "--strict", code=1).stdout.split())
     assert status.startswith("DEGRADED")
     assert "Redis is up on a standby" in status

@@ -179,7 +179,9 @@ def test_broken_release_is_refused_or_watched_and_the_verdict_knows_the_standbys
     pid = int((clusters.place / "pid").read_text())
     job.chmod(0o644)
     assert "job: is not executable" in clusters.run("hooks", "restart", code=2).stderr
-    eventually("the verdict", lambda: "is unfit: it cannot start the job" in clusters.run("status").stdout)
+    eventually(
+        "the verdict", lambda: "is not ready to run the job: it cannot start the job" in clusters.run("status").stdout
+    )
     os.kill(pid, 0)
     write_script(job, "sleep 2; echo 'no module named shop'; exit 1")
     said = clusters.run("hooks", "restart", code=1).stderr

@@ -152,7 +152,7 @@ def test_tutorial_by_keys():
         cluster.control_line("up", "--nodes", "3", "--detach")
         config = str(cluster.file)
         with closing(Monitor("--config", config, NO_COLOR="1")) as monitor:
-            monitor.shows("W keep writing")
+            monitor.shows("W write demo keys")
             monitor.shows("TERM")
             monitor.press("eW")
             eventually("a write", lambda: cluster.run("kv", "get", "demo/write-2", code=None).stdout)
@@ -174,7 +174,7 @@ def test_tutorial_by_keys():
             monitor.shows("LEADER")
             monitor.press(DOWN * int(leader[1]) + "S?")
             monitor.shows("KEYS")
-            assert "keep writing  " not in monitor.text and cluster.status()[leader]["state"] == "stopped"
+            assert "write demo keys  " not in monitor.text and cluster.status()[leader]["state"] == "stopped"
 
 
 @pytest.mark.processes

@@ -50,7 +50,7 @@ def test_event_line_describes_each_kind():
         "won in term 3 after 0.012 s; votes for: n1 n2; voters: n1 n2 n3; cause: election timeout"
     )
     assert what("membership", index=4, voters=["n1"], outgoing=[], learners=["n2"], registered=["n1"]) == (
-        "voters n1; learners n2; data directories known for n1"
+        "voters n1; learners n2; not heard from yet: n2"
     )
     assert what("transfer", target="n2", done=True) == "told n2 to take over"
     assert what("transfer", target="n2", done=False) == "aborted, since n2 did not catch up in time"

@@ -107,7 +107,7 @@ def change_the_secret(here: Host, nodes: Nodes, writer: Writer) -> None:
                 assert "copy the secret file to n3, and restart" in here.zraft(*next_step, code=2)
         assert [row["secrets"] for row in here.statuses().values()] == [secrets] * 3
     here.zraft(*update_again)
-    assert f"\nSecret: {new}\n" in here.zraft("status")
+    assert "Secret" not in here.zraft("status")
 
 
 @pytest.mark.timeout(400)

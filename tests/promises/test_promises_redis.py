@@ -203,7 +203,7 @@ def cut_off(site: Site, host: Machine, other: Machine) -> None:
 def dead_link(site: Site, host: Machine, other: Machine) -> None:
     site.bridge.set_carrier(host, is_up=False)
     site.serves_alone(other)
-    site.await_verdict("DEGRADED", f"{host.name} is unfit: .*line is down")
+    site.await_verdict("DEGRADED", f"{host.name} is not ready to run the job: .*line is down")
     assert not has_address(host)
     site.bridge.set_carrier(host, is_up=True)
 
@@ -268,7 +268,7 @@ def primary_dies_after_a_cut(site: Site, primary: Machine, replica: Machine) -> 
     replica.run(
         "nft", "table ip wall { chain in { type filter hook input priority 0; iif line tcp sport 6379 drop; }; }"
     )
-    site.await_verdict("DEGRADED", f"{replica.name} is unfit")
+    site.await_verdict("DEGRADED", f"{replica.name} is not ready to run the job")
     site.kept |= numbers_of(primary)
     primary.power_off()
     replica.run("nft", "delete table ip wall")
@@ -331,7 +331,7 @@ def test_recipe_works_as_written_and_keeps_confirmed_writes(site: Site):
         assert site.primary is site.a
         assert site.follow(failure).startswith("OK\n1\n")
         site.serves_alone(site.b)
-        assert re.match(r"together\nDEGRADED.*a is unfit", site.follow(repair), re.DOTALL)
+        assert re.match(r"together\nDEGRADED.*a is not ready to run the job", site.follow(repair), re.DOTALL)
         site.settle()
         for fault, target in size(SHORT, draw(30)):
             began = time.monotonic()

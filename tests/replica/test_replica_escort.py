@@ -100,7 +100,7 @@ def test_leader_proposals_are_readable_in_log() -> None:
     texts.remove("kv limit the store to 1073741824 B")
     step, march, level, place = texts
     assert (step, march) == ("escort step 1 of march 1", "escort march to 1 0, a step every 100 ms")
-    assert level == "requires-zraft-0.2 feature level 9"
+    assert level == "enable the features that all nodes support (level 9)"
     assert re.fullmatch(r"escort place n\d at \[-?\d+, -?\d+\], n\d at \[-?\d+, -?\d+\] from the head", place)
 
 

@@ -217,10 +217,31 @@ def test_votes_are_published_and_logged(cluster: VirtualCluster) -> None:
 def test_lost_heartbeat_round_is_logged(cluster: VirtualCluster) -> None:
     leader = cluster.settled()
     cluster.isolate(leader.id)
-    cluster.run(350)
+    cluster.until(lambda: leader.role != "leader", "the leader steps down")
     assert next(text for level, text in leader.lines if level == "WARNING").startswith(
         "no quorum answered heartbeat round "
     )
+
+
+@pytest.mark.parametrize("led_ms", [0, 5_000], ids=["after the election", "later"])
+def test_late_heartbeat_rounds_are_no_warning(cluster: VirtualCluster, led_ms: int) -> None:
+    leader = cluster.led()
+    cluster.run(led_ms)
+    cluster.isolate(leader.id)
+    cluster.run(250)
+    cluster.heal()
+    cluster.run(2_000)
+    assert leader.role == "leader" and {level for level, _ in leader.lines} == {"INFO"}
+
+
+def test_first_start_explains_its_terms(cluster: VirtualCluster) -> None:
+    leader = cluster.settled()
+    cluster.run(1_000)
+    (line,) = [text for _, text in leader.lines if "feature level" in text]
+    assert line.endswith("features that all its nodes support")
+    entries = [entry.text for entry in cluster.status(leader, log=20).log]
+    assert "voters n1, n2, n3" in entries
+    assert not [text for text in entries if "feature level" in text or "data directories" in text]
 
 
 # -- a node that has lost its data -------------------------------------------------------------------------------------

@@ -36,7 +36,7 @@ ENTRIES = [
     for index, (kind, text) in enumerate(
         [
             ("noop", "n2 leads term 4"),
-            ("membership", "voters n1, n2, n3; data directories known for n1, n2, n3"),
+            ("membership", "voters n1, n2, n3"),
             ("office", "n2 may run the job in term 4"),
             ("office", "stop requested by command"),
             ("office", "stop confirmed; no node runs the job"),
@@ -188,7 +188,10 @@ def test_unknown_reason_for_an_end_is_shown_as_it_is():
         ("hook leader #2 started: bundled script", "sample leader hook started"),
         ("hook leader #2 ended: exit code 0, duration ms 68", "leader hook exited with 0"),
         ("hook leader #2 | hook stop #1 started: bundled script", "leader hook | hook stop #1 started: bundled script"),
-        ("the cluster has feature level 9 now", "the cluster has enabled the features that all its nodes support"),
+        (
+            "the cluster has feature level 9 now, the newest set of features that all its nodes support",
+            "the cluster has enabled the features that all its nodes support",
+        ),
         ("following leader n1", "following leader n1"),
     ],
 )

@@ -90,7 +90,7 @@ def test_last_output_stays_in_one_piece():
 
 def test_monitor_says_why_a_node_is_unfit():
     statuses = with_condition(situations.running(), "n2", follower_failure=f"cannot start {PATH}")
-    assert scene_of(statuses).nodes[1].about.endswith(f"unfit: follower hook failed (cannot start {PATH})")
+    assert scene_of(statuses).nodes[1].about.endswith(f"not ready: follower hook failed (cannot start {PATH})")
 
 
 def test_host_name_is_not_put_into_the_last_output():

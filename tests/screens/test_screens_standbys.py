@@ -12,8 +12,8 @@ from zraft.wire.script_lease import ScriptRun
 @pytest.mark.parametrize(
     ("retry_ms", "check_failure", "obstacle"),
     [
-        (1_000, "", "is unfit: the leader hook failed; waiting to retry"),
-        (60_000, "", "is unfit: the leader hook failed (exit code 3); waiting to retry"),
+        (1_000, "", "would take over only as a last resort: the leader hook failed; waiting to retry"),
+        (60_000, "", "would take over only as a last resort: the leader hook failed (exit code 3); waiting to retry"),
         (60_000, "it timed out", "cannot take over: its health check fails: it timed out"),
     ],
 )
@@ -34,9 +34,12 @@ def test_backoff_is_named_unless_another_fault_lasts(retry_ms, check_failure, ob
         ({"link_failure": "eth1 is down"}, False),
     ],
 )
-def test_last_resort_is_called_unfit(fault, is_last_resort):
+def test_last_resort_is_told_from_a_node_that_cannot_take_over(fault, is_last_resort):
     statuses = situations.running()
     statuses["n2"] = replace(statuses["n2"], condition=replace(statuses["n2"].condition, **fault))
     screen = "\n".join(as_lines(Report(job_state(statuses))))
-    assert ("n2 is unfit: " in screen, "last resort" in screen) == (is_last_resort, is_last_resort)
+    assert ("n2 would take over only as a last resort: " in screen, "none that is ready" in screen) == (
+        is_last_resort,
+        is_last_resort,
+    )
     assert ("n2 cannot take over" in screen) is not is_last_resort

@@ -164,8 +164,9 @@ def test_standby_without_the_program_is_unfit_and_is_passed_over(check):
     broken, able = sorted({*trial.context.ids} - {old.id})
     trial.deploy(MISSING, old.id, broken)
     verdict = trial.watch(5_000)[-1]
-    assert verdict.level is Level.DEGRADED and f"{broken} is unfit: it cannot start the job" in " ".join(
-        verdict.lines()
+    assert (
+        verdict.level is Level.DEGRADED
+        and f"{broken} is not ready to run the job: it cannot start the job" in " ".join(verdict.lines())
     )
     assert len(trial.service.runs) == 1, "the check never ends a running job"
     trial.restart_leader()

@@ -119,7 +119,7 @@ def _signals(hook: Hook, program: Program) -> Iterator[str]:
 def _check_fields(check: Check) -> Iterator[Field]:
     yield hook_name("check"), command_text(check)
     yield "", f"every {_seconds(check.interval_ms)}, timeout {_seconds(check.timeout_ms)}"
-    yield "", f"unfit after {check.fall} failures in a row, fit after {check.rise} successes"
+    yield "", f"fails after {check.fall} failures in a row, recovers after {check.rise} successes"
     options = {
         "required": check.required,
         "passes on one host only": check.only_one,

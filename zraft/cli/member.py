@@ -19,8 +19,8 @@ from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout, Timeout, Ye
 from zraft.cli.common.removal import MemberCleanups, confirm, note_remaining_wait
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, config_to_change, find_config, load_config
-from zraft.cli.common.terminal import Line, grid, text_or_dash
 from zraft.cli.drain import set_drained
+from zraft.cli.member_table import left_out, print_members
 from zraft.client.client import Client
 from zraft.client.members import absolute
 from zraft.client.transport.status import ask_all, newest, other_node_at
@@ -32,13 +32,12 @@ from zraft.discovery.hostnames import hosts_of
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.supervisor.control import listens
-from zraft.text import ascii_json, wants_colour
+from zraft.text import ascii_json
 from zraft.wire.requests import Member, Members, Status
 lazy from zraft.discovery import members, resolver
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
 
-_HEADERS = ("NODE", "ROLE", "LEADER", "LOG", "ANSWERS", "PEER", "NOTE")
 Name = Annotated[str, typer.Argument(metavar="NODE", show_default=False)]
 Names = Annotated[list[str], typer.Argument(metavar="NODE...", show_default=False)]
 Peer = Annotated[str | None, typer.Option(metavar="ENDPOINT", help="Its address for other nodes.")]
@@ -80,6 +79,8 @@ def list_members(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json
     else:
         ask_all(config)  # Asking all nodes reveals a split brain, two leaders unknown to each other; `main` then warns.
     show(known, as_json=as_json)
+    if not as_json and (hidden := [each for each in left_out(known) if each != "NOTE"]):
+        print_note(f"no room for {' and '.join(hidden)}; widen the terminal, or add --json")
 
 
 def _members_without_leader(answers: Mapping[NodeId, Status | None]) -> Members | None:
@@ -373,17 +374,7 @@ def show(known: Members, *, as_json: bool) -> None:
     if as_json:
         print(ascii_json(msgspec.json.format(msgspec.json.encode(as_keys(known)), indent=2)))
         return
-    rows = [_line(each, known) for each in known.members]
-    headers: tuple[str, ...] = _HEADERS
-    if any(each.host for each in known.members):
-        headers = (*headers[:-1], "HOST", headers[-1])  # Before the last column, NOTE.
-        rows = [
-            Line((*row.cells[:-1], text_or_dash(each.host), row.cells[-1]), row.style)
-            for row, each in zip(rows, known.members, strict=True)
-        ]
-    print("\n".join(grid(headers, rows, colour=wants_colour(sys.stdout.fileno(), os.environ))))
-    if known.changing:
-        print("a membership change is in progress")
+    print_members(known)
 
 
 def as_keys(known: Members) -> dict[str, Any]:
@@ -400,41 +391,6 @@ def as_keys(known: Members) -> dict[str, Any]:
         if each["host"] is None:
             del each["host"]
     return keys
-
-
-def _line(member: Member, known: Members) -> Line:
-    notes = []
-    if member.replaces:
-        notes.append(f"replaces {member.replaces}")
-    if member.promote == "manual":
-        notes.append(f"to promote: zraft member promote {member.node}")
-    if member.lost_data:
-        notes.append(f"has lost its data: zraft member replace {member.node}")
-    if member.too_old:
-        notes.append("its zraft is too old for this cluster: install that of the others")
-    # Priorities are shown only if they differ.
-    if member.priority is not None and len({each.priority for each in known.members} - {None}) > 1:
-        notes.append(f"priority {member.priority}")
-    if member.drained:
-        notes.append(f"drained: zraft member undrain {member.node}")
-    # A match index of 0 from a silent member means that the leader does not know its log.
-    is_log_known = member.match_index or member.answers or member.lost_data
-    cells = (
-        member.node,
-        member.role,
-        "yes" if member.leader else "no",
-        f"{member.match_index if is_log_known else '-'}/{known.last_index}",
-        "yes" if member.answers else "no",
-        text_or_dash(member.endpoints and member.endpoints.peer),
-        "; ".join(notes),
-    )
-    if member.leader:
-        style = "leader"
-    elif member.answers:
-        style = ""
-    else:
-        style = "down"
-    return Line(cells, style)
 
 
 def _client(config: Config, timeout_s: float) -> Client:

@@ -119,9 +119,9 @@ def status(
     Exit code 3: no node answers. With --strict and without --check, that is 1 too.
 
     --watch prints a line at its start, and whenever the health level, the job's node, or the set of nodes that are
-    down or unfit changes. It goes on when no node answers. CMD runs for each line, with ZRAFT_VERDICT, ZRAFT_MESSAGE
-    and ZRAFT_JOB_NODE in its environment. If CMD fails or takes more than 20 s, it is tried again with the newest
-    message.
+    down or not ready to run the job changes. It goes on when no node answers. CMD runs for each line, with
+    ZRAFT_VERDICT, ZRAFT_MESSAGE and ZRAFT_JOB_NODE in its environment. If CMD fails or takes more than 20 s, it is
+    tried again with the newest message.
     """
     command = after_dashes(context) or []
     if watches:

@@ -72,7 +72,7 @@ _decode_schemas = msgspec.msgpack.Decoder(Schemas).decode
 def describe(command: bytes) -> str:
     """Describe a command on one line; never raises."""
     try:
-        return f"feature level {_decode(command)}"
+        return f"enable the features that all nodes support (level {_decode(command)})"
     except msgspec.MsgspecError:
         return _describe_schemas(command)
 

@@ -9,7 +9,7 @@ from zraft.raft.types import NodeId
 
 Verb = Literal["kill", "stop", "start", "pause", "resume", "isolate", "reconnect"]
 WRITE_EVERY_S = 0.3
-"""The interval of the demo writes, which a view sends while its "Keep writing" is on."""
+"""The interval of the demo writes, which a view sends while its "Write demo keys" is on."""
 TTL_S = 60
 """How long the key of a demo write lives."""
 _numbers = itertools.count(1)
@@ -46,6 +46,6 @@ def offers(node: NodeRow, groups: Sequence[Sequence[NodeId]], count: int) -> lis
 
 
 def next_write() -> tuple[str, str]:
-    """Return the key and the value of the next put of "Keep writing". Each key differs, so the entries do."""
+    """Return the key and the value of the next put of "Write demo keys". Each key differs, so the entries do."""
     number = next(_numbers)
     return f"demo/write-{number}", str(number)

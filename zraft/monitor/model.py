@@ -26,6 +26,7 @@ from zraft.monitor.timeline import Happening, happenings, is_relevant
 from zraft.monitor.unrecorded import Unrecorded, blank_status
 from zraft.raft.types import NodeId, Role
 from zraft.supervisor.process_log import LOST
+from zraft.text import in_name_order
 from zraft.wire.event_reading import Decoded
 from zraft.wire.event_types import (
     CandidacyEvent,
@@ -286,7 +287,7 @@ class MonitorModel:
         cluster = Cluster(statuses, processes, groups, members, voter_count(statuses, members))
         # A former member has a row only while it answers.
         shown = [name for name in self._nodes if not members or name in members or statuses[name] is not None]
-        nodes = [node_row(name, self._seen(name, rows[name]), cluster) for name in shown]
+        nodes = [node_row(name, self._seen(name, rows[name]), cluster) for name in in_name_order(shown)]
         nodes = [row._replace(about=_INFERRED) if row.name in inferred else row for row in nodes]
         chosen = [row for row in nodes if not self._only or row.name in self._only]
         happened = self._happened

@@ -135,7 +135,7 @@ def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tupl
         return mark, about
     if mark != "!" and (fault := troubles_of(cluster.statuses.values(), is_terse=True).get(name)):
         mark = "!"
-        about = f"unfit: {fault}"
+        about = f"not ready: {fault}"
     priority = f"priority {own.priority}" if priorities_differ(conditions) else ""
     prefix = "drained" if own.is_drained else priority
     return mark, _prefixed(prefix, about)

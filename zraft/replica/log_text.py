@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from zraft.machines import feature_level
 from zraft.raft.log import Log
 from zraft.raft.ready import Note
 from zraft.raft.types import Ballot, Entry, EntryKind, Index, Membership, decode_membership
@@ -52,7 +53,7 @@ _LINES: dict[str, tuple[str, str]] = {
     "moving": ("INFO", "moving {node} to {address}"),
     "refilled": ("INFO", "restored log entries that the disk had lost, up to {index}"),
     "strange": ("WARNING", "dropped invalid message from {source}: {reason}"),
-    "membership": ("INFO", "registering data directories of {registered}"),
+    "membership": ("INFO", "recording the data directories of {registered}, to notice if one is lost"),
     "membership_change": ("INFO", "changing membership: voters {voters}; learners {learners}"),
     "replaced": ("INFO", "{new} replaces {old}, which is gone"),
     "snapshot_sent": ("INFO", "sending snapshot to {target}: last index {index}, {size} bytes"),
@@ -251,7 +252,9 @@ def _membership_text(membership: Membership) -> str:
     clauses += [f"{name} {', '.join(nodes)}" for name, nodes in groups.items() if nodes]
     for node, move in (membership.moves or {}).items():
         clauses.append(f"{node} moves to {move.to.peer}" if move.to else f"{node} at {membership.endpoints[node].peer}")
-    return "; ".join([*clauses, f"data directories known for {', '.join(sorted(membership.disk_ids))}"])
+    if unheard := [node for node in (*membership.voters, *membership.learners) if node not in membership.disk_ids]:
+        clauses.append(f"not heard from yet: {', '.join(unheard)}")
+    return "; ".join(clauses)
 
 
 def _batch_text(batch: Batch, describers: Mapping[str, Describer]) -> str:
@@ -261,7 +264,9 @@ def _batch_text(batch: Batch, describers: Mapping[str, Describer]) -> str:
     shown = [describe(command) for command in batch.commands[:COMMANDS_SHOWN_MAX]]
     rest = len(batch.commands) - len(shown)
     more = f"; and {rest} more" if rest else ""
-    return f"{batch.machine} " + "; ".join(shown) + more
+    # The name of that machine is only meant for the error message of a release that does not know it.
+    prefix = "" if batch.machine == feature_level.MACHINE else f"{batch.machine} "
+    return prefix + "; ".join(shown) + more
 
 
 def different_pythons(leader: str, own: str, others: Mapping[str, str]) -> list[str]:

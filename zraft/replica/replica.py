@@ -529,7 +529,8 @@ class Replica:
         """Record and log the feature level and schemas that an entry has enabled; the arguments are the old values."""
         self.pending.levels.applied()
         if self._machines.feature_level != level:
-            self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
+            meaning = "the newest set of features that all its nodes support"
+            self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now, {meaning}")
         for name, schema in self._machines.own.enabled.items():
             if schema != schemas.get(name):
                 self.pending.usage.note(name)

@@ -296,7 +296,7 @@ def test_unfit_standby_is_told_while_a_host_is_down() -> None:
     service.watch(5)
     service["n2"].set_check(**FAILS)
     assert service.watch(5) == [("DEGRADED", "n1")]
-    assert "n3 is down; n2 is unfit." in service.message
+    assert "n3 is down; n2 is not ready to run the job." in service.message
 
 
 @pytest.mark.parametrize("order", [JobStopRequest(0, True, "migration"), HooksPause(0, True)])

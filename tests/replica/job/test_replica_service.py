@@ -125,7 +125,7 @@ def test_failed_leader_changed_is_repeated_with_a_backoff_and_when_the_check_rec
     service.boot("n2", failing=("leader_changed",))
     service.run(10_000)
     assert service.variables("n2", "leader_changed", "LEADER") == ["n1"] * 6  # After 0.25, 0.5, 1, 2 and 4 s.
-    service.says(Level.DEGRADED, "n2 is unfit: its leader_changed hook failed")
+    service.says(Level.DEGRADED, "n2 is not ready to run the job: its leader_changed hook failed")
     service["n2"].guard.failing = ()
     service["n2"].set_check(recoveries=1)
     service.run(200)
@@ -339,7 +339,7 @@ def test_monitor_and_metrics_name_the_unfit_node_and_the_cause():
     statuses = pair(checks={"n2": FAILS}).statuses()
     count = voter_count(statuses)
     row = node_row("n2", Seen(0, 0, statuses["n2"], False), Cluster(statuses, {}, [], [], count))
-    assert (row.mark, row.about) == ("!", "priority 1; unfit: health check fails: exit code 1")
+    assert (row.mark, row.about) == ("!", "priority 1; not ready: health check fails: exit code 1")
     assert {
         'zraft_voter_unfit{reason="its health check fails: exit code 1",voter="n2"} 1.0',
         'zraft_voter_priority{voter="n1"} 10.0',

@@ -23,7 +23,7 @@ def set_check(service, id, **result):
 
 def test_standby_without_a_link_is_no_last_resort():
     service = pair(checks={"n2": DOWN})
-    service.says(Level.DEGRADED, "n2 is unfit: it cannot hold its floating IP: eth1 is down")
+    service.says(Level.DEGRADED, "n2 is not ready to run the job: it cannot hold its floating IP: eth1 is down")
     service.run(1_000)
     assert service.drain("n1").outcome == Outcome.INVALID
     service["n1"].kill()

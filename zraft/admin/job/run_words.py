@@ -16,7 +16,7 @@ _WORDS: dict[str, str] = {
     Ending.NODE_DIED: "node {node} died or was killed",
     Ending.GUARD_DIED: "its guard process died",
     Ending.CUT_OFF: "{node} was cut off from the majority",
-    Ending.UNFIT: "{node} became unfit",
+    Ending.UNFIT: "{node} could not keep the job",
     Ending.TRANSFER: "transferred",
     Ending.DRAIN: "{node} was drained",
     Ending.FAILBACK: "failback",

@@ -129,7 +129,7 @@ def _about_rest(sight: Sight, problem: str) -> str:
         worst,
         problem if worst else capitalized(problem),
         f"{are(down)} down" if down else "",
-        f"{are(sorted(faulty.unfit))} unfit" if faulty.unfit else "",
+        f"{are(sorted(faulty.unfit))} not ready to run the job" if faulty.unfit else "",
         f"{listed(sorted(faulty.unrecorded))} cannot write logs or events" if faulty.unrecorded else "",
     )
     return f"{'; '.join(filter(None, clauses))}." if any(clauses) else ""

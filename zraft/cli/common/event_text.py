@@ -207,7 +207,7 @@ def _membership(change: MembershipEvent) -> str:
         "voters": change.voters,
         "former voters": change.outgoing,
         "learners": change.learners,
-        "data directories known for": change.registered,
+        "not heard from yet:": [node for node in (*change.voters, *change.learners) if node not in change.registered],
     }
     return "; ".join(_named(groups))
 

@@ -313,7 +313,7 @@ def _standby_fields(report: Report) -> Iterator[Field]:
     if candidates and is_stopped:
         yield "Standbys", f"{candidates} (once the job is started)"
     elif not candidates and any(each.is_last_resort for each in standbys):
-        yield "Standbys", "none that is fit; an unfit one is the last resort"
+        yield "Standbys", "none that is ready"
     else:
         yield "Standbys", candidates or "none"
     if any(each.takeover is Takeover.NEEDS_HOLDER for each in standbys):
@@ -325,8 +325,8 @@ def _standby_fields(report: Report) -> Iterator[Field]:
             obstacle = obstacles[each.takeover].format(detail=_obstacle_detail(each))
             names_by_obstacle.setdefault((obstacle, each.is_last_resort), []).append(each.node)
     for (obstacle, is_last_resort), names in names_by_obstacle.items():
-        unfit = "are unfit" if names[1:] else "is unfit"
-        yield "", f"{', '.join(names)} {unfit if is_last_resort else 'cannot take over'}: {obstacle}"
+        ability = "would take over only as a last resort" if is_last_resort else "cannot take over"
+        yield "", f"{', '.join(names)} {ability}: {obstacle}"
 
 
 def _obstacle_detail(standby: Standby) -> str:

@@ -18,7 +18,7 @@ import zmq
 from zraft.admin.observe.roles import resolve_roles
 from zraft.cli.common.awaited import awaited
 from zraft.cli.common.nearby import cluster_above, is_named
-from zraft.cli.common.options import SINCE_HELP, ConfigFile, since_ms
+from zraft.cli.common.options import TIME_HELP, ConfigFile, since_ms
 from zraft.cli.common.recording import Player, Recorder, read
 from zraft.cli.common.screen import Screen
 from zraft.cli.common.status_text import table
@@ -62,7 +62,7 @@ def monitor(
     ] = False,
     json: Annotated[bool, typer.Option("--json", help="Print events as lines of JSON.")] = False,
     since: Annotated[
-        str | None, typer.Option(metavar="TIME", help=f"Replay the events since this time. {SINCE_HELP}")
+        str | None, typer.Option(metavar="TIME", help=f"Replay the events since TIME: {TIME_HELP}")
     ] = None,
     record: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Record everything that the screen shows.")

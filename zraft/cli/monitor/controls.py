@@ -41,8 +41,8 @@ class Controls:
         """Return the line that lists the keys for the selected `node`; empty if the cluster permits no faults."""
         if not (targets := faults.targets(self._config, is_supervised=scene.is_supervised)):
             return ""
-        verb = "keep" if self._stop_writing is None else "stop"
-        writing = f"{WRITE_KEY} {verb} writing"
+        action = "write demo keys" if self._stop_writing is None else "stop writing"
+        writing = f"{WRITE_KEY} {action}"
         if node is None or not drill.is_target(node, targets):
             return f" {writing}  up/down: select a node to kill, stop, pause or isolate"
         keys = "  ".join(f"{each.key} {each.label}" for each in drill.offers(node, scene.groups, len(scene.nodes)))

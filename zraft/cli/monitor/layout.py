@@ -43,7 +43,7 @@ HELP = (
     "up, down     select a node, or scroll a text",
     "e            each node's Raft log; left and right select an entry",
     "K, S, P, C   kill, stop, pause or isolate the node; press again to undo",
-    "W            keep writing keys under demo/",
+    "W            write keys under demo/; press again to stop",
     "PgUp, PgDn   scroll the list",
     "Enter        show only the selected node; Esc goes back",
     "Space        freeze the screen; press again to continue",

@@ -12,7 +12,7 @@ _SHORT_FORMS = {
     rf"{_RUN} started: bundled script": r"sample \1 hook started",
     rf"{_RUN} ended: exit code (.*), duration ms .*": r"\1 hook exited with \2",
     rf"{_RUN} (.*)": r"\1 hook \2",
-    r"the cluster has feature level \d+ now": "the cluster has enabled the features that all its nodes support",
+    r"the cluster has feature level \d+ now.*": "the cluster has enabled the features that all its nodes support",
 }
 """Messages with numbers that only matter in the log file, and their short forms. The first match counts."""
 

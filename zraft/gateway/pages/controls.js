@@ -1,4 +1,4 @@
-// The faults for the node that is chosen in the ring, and "Keep writing".
+// The faults for the node that is chosen in the ring, and "Write demo keys".
 
 import {addressOf, byId, fill, make, say, shape} from './elements.js';
 

@@ -115,6 +115,8 @@ function arrives(from, to) {
   return !isCut(from, to) && scene.nodes.some((node) => node.name === to && !SILENT.includes(node.state));
 }
 
+const FITNESS_WORDS = {drained: 'drained', unfit: 'not ready'};
+
 export function drawNode(node) {
   const {x, y} = places.get(node.name);
   const isTelling = node.host && scene.nodes.every((other) => other === node || other.host.slice(0, 8) !== node.host.slice(0, 8));
@@ -124,7 +126,7 @@ export function drawNode(node) {
     shape('circle', {r: RADIUS.node}),
     shape('text', {y: -9, class: name.length > 5 ? 'name long' : 'name'}, `${signOf(node)} ${name}`.trim()),
     shape('text', {y: 6}, node.state),
-    shape('text', {y: 20}, node.fitness || (node.term === null ? '' : `term ${short(node.term, 5)}`)));
+    shape('text', {y: 20}, FITNESS_WORDS[node.fitness] || (node.term === null ? '' : `term ${short(node.term, 5)}`)));
   if (node.state === 'LEADER') group.prepend(shape('circle', {r: RADIUS.node + 5, class: 'outer'}));
   return group;
 }

@@ -54,7 +54,7 @@ async def heal(request: Request) -> str:
 
 @router.post("/write")
 async def write(request: Request) -> str:
-    """Put the next key of "Keep writing"; answer with that key."""
+    """Put the next key of "Write demo keys"; answer with that key."""
     backend: Backend = request.app.state.backend
     await backend.run(faults.load, backend.config.path)
     key, value = drill.next_write()

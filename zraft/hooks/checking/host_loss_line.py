@@ -9,11 +9,11 @@ from zraft.config.job.edit import FLAGS
 from zraft.wire.script_lease import HostLoss
 
 LONG_MS = 17_000
-"""A managed service needs less. For a longer pause, the line also names the setting that contributes most to it."""
+"""A managed service needs less. For a longer pause, the line also gives advice."""
 
 
 def describe(loss: HostLoss) -> str:
-    """Return the line for the start and for ``zraft status``."""
+    """Return the line for the start."""
     if loss.power_off_ms is not None:
         return f"failover: the job pauses {with_power_off(loss.power_off_ms)}"
     flag = FLAGS["follower_timeout_s"]
@@ -24,6 +24,15 @@ def describe(loss: HostLoss) -> str:
     )
     advice = f"; {loss.setting} counts most: {remedy}" if loss.pause_ms > LONG_MS else ""
     return f"failover: the job pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
+
+
+def summarize(loss: HostLoss) -> str:
+    """Return the line for ``zraft status``. It is read often, so it fits 80 columns."""
+    if loss.power_off_ms is not None:
+        return describe(loss)
+    remedy = "less with --managed" if loss.setting == FLAGS["follower_timeout_s"].key else "zraft help failover"
+    advice = f"; {remedy}" if loss.pause_ms > LONG_MS else ""
+    return f"failover: the job pauses about {loss.pause_ms / 1_000:.1f} s if its host is lost{advice}"
 
 
 def with_power_off(power_off_ms: int) -> str:

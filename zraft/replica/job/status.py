@@ -120,7 +120,7 @@ class ScriptStatus(msgspec.Struct):
         if holder is not None and holder.is_awaited and (text := self._holder_text(holder)):
             return text
         if not self.raft.is_established or is_cleaning or held is None or left_ms <= 0:
-            return retry_wait or (self._cleanup_text(now) if is_cleaning else "its log entry to be committed")
+            return retry_wait or (self._cleanup_text(now) if is_cleaning else "a quorum to confirm the start")
         return None
 
     def _holder_text(self, holder: PowerOffView) -> str:
