@@ -13,7 +13,7 @@ from tests.job.history_events import run
 from tests.support.statuses import status
 from zraft import config
 from zraft.admin.job.power_offs import PowerOff, PowerOffResult
-from zraft.cli import commands, hooks, key, lease, log, machine, member, service, verify
+from zraft.cli import commands, hooks, key, lease, log, machine, member, member_table, service, verify
 from zraft.cli import config as config_command
 from zraft.cli.catalog import records
 from zraft.cli.common import gateway_options, host_options, removal, status_text
@@ -106,9 +106,9 @@ def test_run_has_optional_json_keys_only_if_they_apply():
 def test_member_has_a_note_for_each_oddity():
     odd = replace(MEMBER, replaces="n0", promote="manual", lost_data=True, too_old=True, priority=2, drained=True)
     known = Members("n1", 1, 1, False, (odd, replace(MEMBER, priority=1)))
-    assert member._line(MEMBER, known).cells[-1] == ""
-    notes = member._line(odd, known).cells[-1].split("; ")
-    assert [note.split()[0] for note in notes] == ["replaces", "to", "has", "its", "priority", "drained:"]
+    assert member_table._notes(MEMBER, known) == []
+    notes = member_table._notes(odd, known)
+    assert [note.split()[0] for note in notes] == ["replaces", "to", "has", "its", "priority", "drained"]
 
 
 def test_member_has_an_http_endpoint_only_with_a_gateway(settings):
