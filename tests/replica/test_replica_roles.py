@@ -5,7 +5,8 @@ import pytest
 from tests.hooks.scheduler_rig import guard_report
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.storage.crashfs import CrashFS
-from zraft.raft.types import Role
+from zraft.raft.types import Entry, EntryKind, Membership, Role, encode_membership
+from zraft.replica.log_text import entry_text
 from zraft.wire.requests import Outcome, StatusRequest
 
 
@@ -232,6 +233,12 @@ def test_late_heartbeat_rounds_are_no_warning(cluster: VirtualCluster, led_ms: i
     cluster.heal()
     cluster.run(2_000)
     assert leader.role == "leader" and {level for level, _ in leader.lines} == {"INFO"}
+
+
+def test_entry_names_the_members_that_have_not_answered_yet() -> None:
+    members = Membership(voters=("n1", "n2"), learners=("n3",), disk_ids={"n1": "disk"})
+    entry = Entry(index=1, term=1, kind=EntryKind.MEMBERSHIP, time_ms=0, data=encode_membership(members))
+    assert entry_text(entry, {}) == "voters n1, n2; learners n3; not heard from yet: n2, n3"
 
 
 def test_first_start_explains_its_terms(cluster: VirtualCluster) -> None:

@@ -203,11 +203,12 @@ def _candidacy(ended: CandidacyEvent) -> str:
 
 
 def _membership(change: MembershipEvent) -> str:
+    unheard = tuple(node for node in (*change.voters, *change.learners) if node not in change.registered)
     groups = {
         "voters": change.voters,
         "former voters": change.outgoing,
         "learners": change.learners,
-        "not heard from yet:": [node for node in (*change.voters, *change.learners) if node not in change.registered],
+        "not heard from yet:": unheard,
     }
     return "; ".join(_named(groups))
 
