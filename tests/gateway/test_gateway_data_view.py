@@ -177,6 +177,11 @@ def test_keys_of_locks_take_no_room_on_a_page(pattern: str, rows: list[int], mon
     assert sorted({key for each in backwards for key in names(each)}) == wanted
 
 
+def test_page_ends_right_before_its_first_surplus_key() -> None:
+    page = asyncio.run(lister_of(ROWS * "k" + "LLk").page(b"", b"", back=False, fold=True))
+    assert (page["of_locks"], page["next"]) == (2, f"{ROWS + 2:04}/1")
+
+
 def test_page_that_shows_locks_has_a_limit() -> None:
     page = asyncio.run(lister_of(300 * "L").page(b"", b"", back=False))
     assert (len(page["rows"]), page["next"]) == (key_list.ROWS_MAX, f"{key_list.ROWS_MAX:04}/1")

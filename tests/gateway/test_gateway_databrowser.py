@@ -246,7 +246,7 @@ def test_back_undoes_each_turn_of_the_page(browser: Browser, site: Site) -> None
 
 @pytest.mark.parametrize("width", [1400, 390])
 def test_back_returns_to_the_row_whose_value_was_opened(browser: Browser, site: Site, width: int) -> None:
-    """The browser has not kept the page, and the list of locks above or beside the keys grows while it loads."""
+    """The browser has not kept the page, and the list of locks above or beside the keys grows later."""
     link = "#keys tr:nth-child(20) a"
     top = f"document.querySelector('{link}')?.getBoundingClientRect().top"
     with (
@@ -268,6 +268,10 @@ def test_back_returns_to_the_row_whose_value_was_opened(browser: Browser, site: 
             tab.until(selector, words)
         assert tab.run(top) == pytest.approx(before, abs=3)
         assert tab.run("document.activeElement.textContent") == "users/000019"
+        tab.run("document.activeElement.blur(); scrollBy(0, -1)")  # The focus no longer tells the browser what to hold.
+        with site.client.lock("c"):
+            tab.until("#lock-count", "3 locks")
+            assert tab.run(top) == pytest.approx(before, abs=3)
 
 
 def test_text_has_its_own_direction(browser: Browser, site: Site) -> None:
