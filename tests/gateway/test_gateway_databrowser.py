@@ -268,6 +268,8 @@ def test_back_returns_to_the_row_whose_value_was_opened(browser: Browser, site: 
             tab.until(selector, words)
         assert tab.run(top) == pytest.approx(before, abs=3)
         assert tab.run("document.activeElement.textContent") == "users/000019"
+        tab.run("document.getElementById('show-escort').click()")  # In a wide window, it lies beside that row.
+        tab.until("#positions", "n1")
         tab.run("document.activeElement.blur(); scrollBy(0, -1)")  # The focus no longer tells the browser what to hold.
         with site.client.lock("c"):
             tab.until("#lock-count", "3 locks")
