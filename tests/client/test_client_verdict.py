@@ -92,7 +92,9 @@ def test_cluster_with_nodes_down_is_degraded(down: list[str], text: str, advice:
     ("process", "advice"),
     [
         (ProcessState("backoff", "killed by SIGKILL"), "n1 is down (killed by SIGKILL) and will be restarted."),
-        (ProcessState("running"), "n1 is down and will be restarted."),
+        (ProcessState("running"), "n1 is running, but not answering. Run: zraft cluster logs n1"),
+        (ProcessState("running", change="starting"), "n1 is starting."),
+        (ProcessState("running", change="stopping"), "n1 is stopping."),
         (ProcessState("stopped"), "n1 is stopped. Run: zraft cluster start n1"),
         (ProcessState("paused"), "n1 is paused. Run: zraft cluster resume n1"),
         (
@@ -445,6 +447,21 @@ def test_broken_link_is_named_at_one_of_its_ends() -> None:
     assert "The link is broken between n1 and n3" in verdict("n3", n1=lonely, n2=status("n2", voters=NODES))[2]
     deserted = status("n2", voters=NODES, hindered={"n3": "does not answer the leader"})
     assert "link" not in verdict("n3", n1=lonely, n2=deserted)[2]
+
+
+def test_resumed_node_is_not_blamed_on_the_network() -> None:
+    resumed = {"n3": ProcessState("running", change="resuming")}
+    late = {"n1": status("n1", unconnected=["n3"]), "n3": status("n3", unconnected=["n4"], healthy=False)}
+    assert verdict(about=resumed, **late) == verdict()
+    leader = status("n2", hindered={"n3": "does not answer the leader"})
+    assert verdict(about=resumed, n2=leader, **late)[2] == "n3 has not reached the leader yet."
+
+
+def test_starting_nodes_are_not_blamed_on_the_network() -> None:
+    starting = dict.fromkeys(("n3", "n4", "n5"), ProcessState("running", change="starting"))
+    leader = status("n2", voters=NODES)
+    assert verdict("n3", about=starting, n1=status("n1", unconnected=["n3"]), n2=leader)[2] == "n3 is starting."
+    assert verdict(*starting, about=starting, n2=leader)[2] == "n3, n4 and n5 are starting."
 
 
 def test_star_serves_without_a_spare_node() -> None:

@@ -25,4 +25,4 @@ def processes(config: Config) -> Mapping[NodeId, ProcessState]:
             rows = control.ask("status", timeout_s=ANSWER_S).result["nodes"]
     except ZraftError:
         return {}
-    return {row["node"]: ProcessState(row["state"], row["reason"]) for row in rows}
+    return {row["node"]: ProcessState(row["state"], row["reason"], row.get("change", "")) for row in rows}

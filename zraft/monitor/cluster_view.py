@@ -70,6 +70,11 @@ class ClusterView:
         """Return the table as of `now_ms`."""
         return [self._row(name, known, now_ms) for name, known in self._nodes.items()]
 
+    def boot_id(self, node: NodeId) -> str | None:
+        """Return the boot id of a node's current process; None if it is unknown."""
+        known = self._nodes.get(node)
+        return None if known is None else known.boot_id
+
     def _update_role(self, node: NodeId, known: _NodeView, report: RoleEvent | Status) -> None:
         """Take in a node's role. A lower term than before means a late event, or an emptied data directory."""
         if report.term < known.term and known.has_reported:

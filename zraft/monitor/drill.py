@@ -31,7 +31,7 @@ def is_target(node: NodeRow, targets: Sequence[NodeId]) -> bool:
 
 def offers(node: NodeRow, groups: Sequence[Sequence[NodeId]], count: int) -> list[Offer]:
     """Return what can be done to one of `count` nodes now. `groups` are the sides of a network partition."""
-    if node.state in ("stopped", "FAILED", "DOWN"):
+    if node.state in ("stopped", "FAILED", "DOWN", "starting"):
         return [Offer("start", "start", "S")]
     if node.state == "paused":
         return [Offer("kill", "kill", "K"), Offer("resume", "resume", "P")]

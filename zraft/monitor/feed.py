@@ -170,7 +170,7 @@ class LiveFeed:
         past: list[Event] = []
         if now_ms >= self._look_at:
             self._look_at = now_ms + LOOK_EVERY_MS
-            found += [event for event in self._processes.new() if event.wall_ms >= wall_ms - PAST_MS]
+            found += self._process_events(wall_ms)
             past = self._take_past()
             self.is_outdated = self._file.is_replaced()
             if not self.is_outdated:
@@ -204,6 +204,12 @@ class LiveFeed:
             if not self._has_warned:
                 self._warn(str(error))
             self._has_warned = True
+
+    def _process_events(self, wall_ms: int) -> list[Event]:
+        """Return what the supervisor has recorded lately. A node's newest event is its state, however old it is."""
+        events = list(self._processes.new())
+        newest = {event.node: event for event in events}
+        return [event for event in events if event.wall_ms >= wall_ms - PAST_MS or event is newest[event.node]]
 
     def _disconnect_events(self, wall_ms: int) -> list[Event]:
         """Return an event for each node whose connection has broken."""

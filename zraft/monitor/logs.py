@@ -54,7 +54,7 @@ class Box(NamedTuple):
 
 
 class LogRow(NamedTuple):
-    """The known entries of one node. Those of a node that is down are the last that it has shown."""
+    """The known entries of one node. Those of a node that is down are the last that it is known to have had."""
 
     node: NodeRow
     boxes: Mapping[Index, Box]
@@ -159,12 +159,18 @@ class LogTable:
     def grid(self, nodes: Sequence[NodeRow], now_ms: float) -> LogGrid:
         """Return the logs of these nodes."""
         logs = [self._logs.get(node.name) or _Log() for node in nodes]
+        committed = {entry.index: entry for log in logs for entry in log.part.entries if entry.committed}
+        generations = {node.status.generation for node in nodes if node.status is not None}
         rows = []
         first_replaced = []
         for node, log in zip(nodes, logs, strict=True):
             replaced = {index: term for index, (term, at_ms) in log.replaced.items() if now_ms < at_ms + MARKED_MS}
             boxes = {entry.index: Box(entry, replaced.get(entry.index, 0)) for entry in log.part.entries}
-            rows.append(LogRow(node, boxes, log.part.last_index))
+            row = LogRow(node, boxes, log.part.last_index)
+            # After a recovery, nodes may have committed different entries at one index.
+            rows.append(
+                row if node.is_up else _last_known(row, log.part.term, committed if len(generations) == 1 else {})
+            )
             if replaced:
                 first_replaced.append(min(replaced))
         # An uncommitted entry of an earlier term may still be replaced.
@@ -178,6 +184,20 @@ class LogTable:
         lagging_ends = [row.last_index for row in rows if grid.note(row)]
         unique_foci = list(dict.fromkeys((*first_replaceable, *first_replaced, *lagging_ends)))
         return grid._replace(foci=unique_foci[:FOCI_MAX])
+
+
+def _last_known(row: LogRow, read_in: Term, committed: Mapping[Index, EntryView]) -> LogRow:
+    """Bring the row of a node that is down up to its last status. Its entries were last read in the term `read_in`.
+
+    Logs are read only while a view shows them, so that may be long ago. But committed entries are equal on all nodes.
+    """
+    status = row.node.status
+    if status is None:
+        return row
+    if read_in < status.term:  # A later leader may have replaced what was not committed.
+        row = LogRow(row.node, {index: box for index, box in row.boxes.items() if box.entry.committed}, 0)
+    held = {index: Box(entry) for index, entry in committed.items() if index <= status.commit_index}
+    return LogRow(row.node, {**row.boxes, **held}, max(row.last_index, status.last_index))
 
 
 def _replacement_text(lost: Mapping[Index, Term], now: Mapping[Index, EntryView]) -> str:

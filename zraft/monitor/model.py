@@ -13,7 +13,8 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.admin.observe.findings import Level, Verdict
-from zraft.admin.observe.verdict import ProcessState, judge
+from zraft.admin.observe.process_changes import RESUMING_MS, Change, excused
+from zraft.admin.observe.verdict import Processes, ProcessState, changing, judge
 from zraft.client.observe.elections import ElectionRecord, merged_elections
 from zraft.client.observe.leader_periods import JudgedPeriod, judged_periods
 from zraft.client.transport.status import newest
@@ -24,7 +25,7 @@ from zraft.monitor.node_row import Cluster, NodeRow, Seen, node_row
 from zraft.monitor.tails import Lines, Tails
 from zraft.monitor.timeline import Happening, happenings, is_relevant
 from zraft.monitor.unrecorded import Unrecorded, blank_status
-from zraft.raft.types import NodeId, Role
+from zraft.raft.types import Index, NodeId, Role
 from zraft.supervisor.process_log import LOST
 from zraft.text import in_name_order
 from zraft.wire.event_reading import Decoded
@@ -56,6 +57,8 @@ NEWS_S = 60.0
 _INFERRED = "its events of this time are missing"
 _PROCESS_STATES = {"started": "running", "resumed": "running", "ended": "backoff"}
 """The state of a process after each event of its supervisor. After other events, it has the event's name."""
+_CHANGES = {"started": Change.STARTING, "resumed": Change.RESUMING}
+"""The change that begins with an event of the supervisor."""
 
 
 class Scene(NamedTuple):
@@ -131,6 +134,10 @@ class MonitorModel:
         self._statuses: dict[NodeId, Status] = {}
         self._status_arrived_at: dict[NodeId, float] = {}
         """When each status arrived."""
+        self._status_events: dict[NodeId, Event] = {}
+        """The event with each node's newest whole status."""
+        self._held: dict[NodeId, Index] = {}
+        """Up to which index each node has the committed entries, by its own word or a leader's since."""
         self._job_runs: dict[NodeId, tuple[float, ScriptRun]] = {}
         """For each node, when its job last changed, and the newest run. Only used for recorded events."""
         self._unrecorded = Unrecorded()
@@ -216,7 +223,7 @@ class MonitorModel:
         reason = before.reason if has_started else change.reason or ""
         restarts = change.planned or (has_started and before.state == "restarting")
         state = "restarting" if restarts else _PROCESS_STATES.get(change.what, change.what)
-        self._processes[event.node] = ProcessState(state, reason)
+        self._processes[event.node] = ProcessState(state, reason, _CHANGES.get(change.what, ""))
         self._processes_at[event.node] = event.wall_ms
         if not self._counts_silence:
             self._follow_recorded_process(event.node, change.what, reason)
@@ -224,8 +231,15 @@ class MonitorModel:
     def _update_node(self, event: Event, body: FeedBody | None, now_ms: float) -> None:
         """Update the present state of a node from one of its own events."""
         self._gone.pop(event.node, None)
-        if event.wall_ms > self._processes_at.get(event.node, event.wall_ms):
-            self._processes.pop(event.node, None)  # It was started without the supervisor.
+        process = self._processes.get(event.node)
+        if process is not None and event.wall_ms > self._processes_at[event.node]:
+            if self._counts_silence and (process.change or process.state in ("running", "paused")):
+                self._processes[event.node] = process._replace(state="running")
+            else:
+                del self._processes[event.node]  # It was started without the supervisor.
+        if isinstance(body, Status):
+            self._status_events[event.node] = event
+            self._update_held(body)
         self._view.update(event, body, now_ms)
         self._update_status(event.node, body, now_ms)
         if not self._counts_silence:
@@ -277,13 +291,17 @@ class MonitorModel:
             periods = [each.period for each in self.leader_periods()]
             self._leader_before = periods[-2].node if len(periods) > 1 else None
             self._last_led_ms = periods[-1].to_ms if periods else None
-        verdict = self._judge(statuses, now_ms, wall_ms)
+        supervised = {
+            name: self._with_change(name, each, rows.get(name)) for name, each in self._known_processes.items()
+        }
+        statuses = excused(statuses, changing(supervised))
+        verdict = self._judge(statuses, supervised, now_ms, wall_ms)
         members = self._known_members
         present = frozenset(members or self._nodes)
         groups = _partition(present, statuses)
         # A process that was stopped stays so, also if the supervisor has gone since.
         stopped = {name: process for name, process in self._processes.items() if process.state == "stopped"}
-        processes = {**stopped, **self._known_processes}
+        processes = {**stopped, **supervised}
         cluster = Cluster(statuses, processes, groups, members, voter_count(statuses, members))
         # A former member has a row only while it answers.
         shown = [name for name in self._nodes if not members or name in members or statuses[name] is not None]
@@ -327,12 +345,34 @@ class MonitorModel:
         """What the supervisor says; nothing if it is gone, because it starts no node again."""
         return self._processes if self._is_supervised else {}
 
+    def _with_change(self, name: NodeId, process: ProcessState, row: Row | None) -> ProcessState:
+        """Return a process with the change that it is in now. A node shows its end before the supervisor records it."""
+        if process.state not in ("running", "restarting"):
+            return process
+        told = self._status_events.get(name)
+        if told is None or told.wall_ms < self._processes_at[name]:  # It has not answered since.
+            return process
+        if row is not None and row.state == "stopped":
+            return process._replace(change=Change.STOPPING)
+        if name in self._gone:
+            return process._replace(change=Change.DOWN)
+        is_resuming = process.change == Change.RESUMING and told.wall_ms < self._processes_at[name] + RESUMING_MS
+        return process if is_resuming else process._replace(change="")
+
+    def _last_known(self, name: NodeId) -> Status | None:
+        """Return a node's newest status, with the entries that it has acknowledged since."""
+        status = self._statuses.get(name)
+        held = self._held.get(name, 0)
+        if status is None or held <= status.commit_index:
+            return status
+        return msgspec.structs.replace(status, commit_index=held, last_index=max(held, status.last_index))
+
     def _seen(self, name: NodeId, row: Row) -> Seen:
         age_s = None if row.age_ms is None else row.age_ms / 1_000
         return Seen(
             behind=self._behind(name),
             age_s=age_s,
-            status=self._statuses.get(name),
+            status=self._last_known(name),
             has_stopped=row.state == "stopped",
             reached=self._gone.get(name, ""),
             is_local=name in self._processes_at,
@@ -368,6 +408,13 @@ class MonitorModel:
         if known.role == Role.LEADER:
             self._last_indexes.append((now_ms, known.last_index))
 
+    def _update_held(self, status: Status) -> None:
+        """Note what a status says of the logs. A leader knows more of a follower than that one's last status."""
+        self._held[status.node] = status.commit_index
+        for name, index in status.replicated.items():
+            if name in self._statuses and self._statuses[name].generation == status.generation:
+                self._held[name] = max(self._held.get(name, 0), min(index, status.commit_index))
+
     def _is_cutting(self, statuses: Mapping[NodeId, Status | None], now_ms: float) -> bool:
         """Return whether only some nodes have reported a change of the links. Such reports would blame wrong nodes."""
         cuts = {name: status.cut_off_from for name, status in statuses.items() if status is not None}
@@ -388,6 +435,9 @@ class MonitorModel:
         is_silent = row.state == "stopped" or (self._counts_silence and row.state != "up") or name in self._gone
         if status is None or is_silent or (process is not None and process.state != "running"):
             return None
+        told = self._status_events.get(name)
+        if self._counts_silence and told is not None and told.boot_id != self._view.boot_id(name):
+            return None  # The status is that of an earlier process.
         # The row hides a deposed leader by comparing terms, which needs live events of a single generation.
         role = row.role if self._counts_silence and not self._has_generations else status.role
         age_s = (now_ms - self._status_arrived_at[name]) / 1_000
@@ -407,7 +457,9 @@ class MonitorModel:
         """
         return len({each.generation for each in self._statuses.values() if each.last_index}) > 1
 
-    def _judge(self, statuses: Mapping[NodeId, Status | None], now_ms: float, wall_ms: int) -> Verdict:
+    def _judge(
+        self, statuses: Mapping[NodeId, Status | None], processes: Processes, now_ms: float, wall_ms: int
+    ) -> Verdict:
         """Return the status of the whole cluster, and track since when it has had no leader."""
         leaders = [status for status in statuses.values() if status is not None and status.role == Role.LEADER]
         has_new_leader = bool(leaders) and leaders[0].role_s < NEWS_S and self._leader_before != leaders[0].node
@@ -421,9 +473,7 @@ class MonitorModel:
             self._begun_ms = now_ms
         if not self._status_arrived_at and self._begun_ms is not None and now_ms - self._begun_ms < ASKING_MS:
             return Verdict(Level.NO_LEADER, "Asking the nodes ...")
-        verdict = judge(
-            statuses, self._known_processes, members=self._known_members, before=previous_leader, leaderless_s=lasted_s
-        )
+        verdict = judge(statuses, processes, members=self._known_members, before=previous_leader, leaderless_s=lasted_s)
         if verdict.level is not Level.NO_LEADER:
             self._leaderless_since = None
         elif since is None:

@@ -12,6 +12,7 @@ the job, and its `told` is what the node has reported of that run.
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from zraft.admin.observe.process_changes import Change
 from zraft.admin.observe.roles import role_word
 from zraft.admin.observe.verdict import ProcessState, brief
 from zraft.discovery.hostnames import hosts_of, with_hosts
@@ -148,6 +149,8 @@ def _prefixed(prefix: str, about: str) -> str:
 
 def _down(seen: Seen, process: ProcessState | None) -> tuple[str, str]:
     """Return the state of a node that does not answer, and why it does not."""
+    if process is not None and process.change in (Change.STARTING, Change.RESUMING) and not seen.reached:
+        return str(process.change), brief(process.reason)
     if process is not None and process.state != "running":
         state = {"backoff": "DOWN", "failed": "FAILED"}.get(process.state, process.state)
         return state, brief(process.reason)
@@ -155,11 +158,6 @@ def _down(seen: Seen, process: ProcessState | None) -> tuple[str, str]:
         return "DOWN", f"its address leads to {seen.reached}"
     if seen.has_stopped:
         return "stopped", "exited"
-    if process is not None:
-        # The supervisor has started the process. It has a reason if an earlier process has ended.
-        if process.reason:
-            return "DOWN", f"{process.reason}; restarting"
-        return "starting", ""
     about = "no contact yet" if seen.age_s is None else "no contact"
     return "DOWN", about
 
@@ -217,7 +215,7 @@ def _leader(status: Status, cluster: Cluster) -> tuple[bool, str]:  # noqa: PLR0
         return job.is_paused, _about(status, cluster)
     # To wait for the end of another node's script lease is normal after a failover, so it is not marked as bad.
     awaits_lease = job.cause is Cause.SLOW_HANDOVER and job.facts.lease.node not in (None, "", status.node)
-    if job.fault is not None or job.is_paused:
+    if (job.fault is not None and not job.has_just_started) or job.is_paused:
         is_bad = job.is_paused or not awaits_lease
         return is_bad, _fault_text(job, job.facts.runs.get(status.node))
     if job.facts.lease.waits_for:

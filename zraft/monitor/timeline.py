@@ -114,7 +114,12 @@ def happenings(events: Iterable[Event | Decoded], *, folds: bool = True) -> list
         if isinstance(body, StartedEvent)
     ]
     periods = judged_periods([], ordered)
-    found = [*_of_leaders(periods, ordered), *_of_scripts(ordered), *_of_runs(ordered)]
+    found = [
+        *_of_leaders(periods, ordered),
+        *_of_scripts(ordered),
+        *_of_hooks(ordered, folds=folds),
+        *_of_runs(ordered),
+    ]
     found += [*_of_links(ordered), *_of_members(ordered)]
     if folds:
         found += [*_fold_restarts(restarts), *fold_starts(starts)]
@@ -204,9 +209,9 @@ def _of_runs(events: Sequence[Decoded]) -> Iterator[Happening]:
 
 
 def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
-    """Yield the ends of the leader hook that are no crash, the power-offs, and the failures of other hooks."""
+    """Yield the ends of the leader hook that are no crash, and the power-offs."""
     for event, run in events:
-        if not isinstance(run, HookEvent) or run.event not in ("leader", "follower", "stop", "power_off"):
+        if not isinstance(run, HookEvent) or run.event not in ("leader", "power_off"):
             continue
         # The event can be later than what it reports, if a later process of the node publishes it.
         at_ms = event.wall_ms if run.at_ms is None else run.at_ms
@@ -215,9 +220,29 @@ def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
         if power_off := _power_off_text(run):
             yield Happening(at_ms, event.node, power_off, is_bad=is_bad or bool(run.not_powered_off))
         is_lost = run.reason in (ExitReason.GUARD_DIED, ExitReason.KEEPER_DIED)  # No failure of the job itself.
-        has_line = (is_lost or not is_bad) if is_job else (is_bad and run.event != "power_off")
-        if has_line and (text := _script_end(run)) is not None:
+        if is_job and (is_lost or not is_bad) and (text := _script_end(run)) is not None:
             yield Happening(at_ms, event.node, text, is_bad=is_bad)
+
+
+def _of_hooks(events: Iterable[Decoded], *, folds: bool) -> Iterator[Happening]:
+    """Yield the failures of the role hooks that are not the job, and the success that ends a series of them."""
+    failures: dict[tuple[NodeId, str], list[Happening]] = {}  # Of each node and hook, since its last success.
+    series: list[list[Happening]] = []
+    for event, run in events:
+        if not isinstance(run, HookEvent):
+            continue
+        if run.event not in ("follower", "stop") and not (run.event == "leader" and run.is_bundled):
+            continue
+        at_ms = event.wall_ms if run.at_ms is None else run.at_ms
+        key = event.node, run.event
+        result = result_of(run)
+        if result is Result.FAILED and (text := _script_end(run)) is not None:
+            failures.setdefault(key, []).append(Happening(at_ms, event.node, text, is_bad=True))
+        elif result is Result.SUCCEEDED and key in failures:
+            series.append(failures.pop(key))
+            yield Happening(at_ms, event.node, f"{run.event} hook succeeded")
+    for lines in (*series, *failures.values()):
+        yield from _counted(lines) if folds else lines
 
 
 def _power_off_text(run: HookEvent) -> str:
@@ -483,6 +508,14 @@ def _what_repeats(line: Happening) -> tuple[str, str]:
     if line.kind in ("leads", "failed"):
         return "failed", ""
     return ("down", line.node) if line.kind in ("down", "started") else ("", "")
+
+
+def _counted(lines: Sequence[Happening]) -> Iterator[Happening]:
+    """Yield one line for those with the same text, at the time of the last."""
+    for text in dict.fromkeys(line.text for line in lines):
+        equal = [line for line in lines if line.text == text]
+        since = spoken((equal[-1].at_ms - equal[0].at_ms) / 1_000)
+        yield equal[-1]._replace(text=f"{text}, {len(equal)} times in {since}") if equal[1:] else equal[0]
 
 
 def _crashes(lines: Sequence[Happening]) -> list[Happening]:

@@ -104,6 +104,7 @@ class Health(msgspec.Struct, frozen=True):
             "uptime_s": round((now - self.started_at) / 1_000, 1),
             "pid": os.getpid(),
             "host_loss": self.job.host_loss,
+            "job_changes": self.job.changes,
             "sync_ms": round(self.disk.syncs.slowest_ms(now)),
             "guard_pid": self.guard.pid,
             "cut_off_from": self.connections.faulty_links.cut_off_from,

@@ -226,6 +226,8 @@ class CurrentJob(msgspec.Struct):
     """How long the job would pause if the host of the leader were lost."""
     report: Report
     """The settings that the node reports."""
+    changes: int = 0
+    """How often the job was replaced by another."""
 
 
 class Scripts(msgspec.Struct):

@@ -159,6 +159,7 @@ class JobReloads:
         job.checks = new.checks
         job.host_loss = host_loss(new.settings, new.config.election.timeout_upper_ms)
         job.report = _with_job(job.report, new)
+        job.changes += 1
         self._guard.grace_ms = new.settings.grace_ms
         scripts.replica.placement.change_job()
         scripts.watch_cleanup()

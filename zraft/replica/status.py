@@ -113,6 +113,9 @@ class StatusReporter(msgspec.Struct):
             voters=list(raft.memberships.current.voters),
             outgoing=self._outgoing(),
             hindered=self.stalls.all(),
+            replicated={name: each.match_index for name, each in role.progress.items()}
+            if isinstance(role, Leader)
+            else {},
             conflicts=conflicts,
             # After a forced recovery: this node's part of the cluster, the other parts that have a leader, and why
             # this node has withdrawn.

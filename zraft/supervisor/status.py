@@ -224,6 +224,7 @@ def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dic
         "role": role,
         "term": status.term if status else None,
         "reason": node.reason,
+        **({"change": node.change} if node.change else {}),
         **long_stop,
     }
 

@@ -490,7 +490,7 @@ class Supervisor:
 
     def _verdict(self) -> Verdict:
         statuses = self._statuses()
-        processes = {node.id: ProcessState(node.state.value, node.reason) for node in self.nodes.values()}
+        processes = {node.id: ProcessState(node.state.value, node.reason, node.change) for node in self.nodes.values()}
         return judge({name: statuses.get(name) for name in self.nodes}, processes)
 
     def _advance_tasks(self) -> None:

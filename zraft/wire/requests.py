@@ -698,6 +698,10 @@ class Status(msgspec.Struct, frozen=True):
     """On a leader: the cluster time, by which TTLs end. Not part of ``zraft status --json``."""
     other_founding: NodeId = ""
     """The leader of another founding that it hears: an unrelated cluster with this id. Not in ``status --json``."""
+    job_changes: int = 0
+    """How often this process has replaced its job by another. Not part of ``zraft status --json``."""
+    replicated: dict[NodeId, int] = {}
+    """On a leader: up to which index each member is known to have its log. Not part of ``zraft status --json``."""
 
     @property
     def slowness(self) -> str:

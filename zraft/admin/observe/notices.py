@@ -138,7 +138,7 @@ def _without_output(status: Status) -> Status:
 
 def _without_reason(process: ProcessState) -> ProcessState:
     """Leave out why a node has ended, which can be a line of its log."""
-    return ProcessState(process.state, "its log says why" if process.state == "failed" else "")
+    return process._replace(reason="its log says why" if process.state == "failed" else "")
 
 
 def _stage(verdict: Verdict, job: JobState) -> Stage:  # noqa: PLR0911 - a return for each case

@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 from zraft.admin.observe.causes import about_links, about_slow_nodes, connected_spare, witnesses
 from zraft.admin.observe.findings import Finding, Kind, Level, Verdict, verdict_of
+from zraft.admin.observe.process_changes import Change, excused
 from zraft.client.transport.status import differences, elected, is_removed
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.job.state import addresses, holder_words
@@ -52,9 +53,16 @@ class ProcessState(NamedTuple):
     """The process's state: running, paused, stopped, backoff or failed; in the monitor also restarting."""
     reason: str = ""
     """Why the node's process is not running."""
+    change: str = ""
+    """A `Change`; empty if the process is not between two states."""
 
 
 Processes = Mapping[NodeId, ProcessState]
+
+
+def changing(processes: Processes) -> set[NodeId]:
+    """Return the nodes whose process is between two states."""
+    return {name for name, each in processes.items() if each.change}
 
 
 def judge(
@@ -74,7 +82,7 @@ def judge(
     if sides := rival_sides(statuses):
         text = split_brain.summary(sides)
         return Verdict(Level.SPLIT_BRAIN, text, _split_brain_steps(split_brain.advice(sides)), first_sentence(text))
-    nodes = voter_count(statuses, members)
+    nodes = voter_count(excused(statuses, changing(processes or {})), members)
     # Ignore the supervisor if it knows none of the nodes that are down, since those then run on other hosts.
     is_supervised = any(name in (processes or ()) for name in nodes.down)
     processes = processes if processes and is_supervised else {}
@@ -195,7 +203,9 @@ def _unseen_nodes(nodes: VoterCount, processes: Processes) -> Finding | None:
     if not found or (leader := found[0].leader) is None:
         return None
     unseen = [leader] if leader in nodes.down else [name for name in nodes.down if name not in found[0].hindered]
-    if any(name in processes and processes[name].state != "running" for name in unseen):
+    if any(
+        name in changing(processes) or (name in processes and processes[name].state != "running") for name in unseen
+    ):
         return None
     if leader not in nodes.down:
         text = f"Leader: {leader}. It has quorum, but {are(nodes.down)} unreachable from here."
@@ -413,18 +423,23 @@ def _about_down(nodes: VoterCount, processes: Processes) -> tuple[str, ...]:
     """Return what is known of each node that does not answer, and what to do; empty if all answer."""
     by_state: dict[str, list[NodeId]] = {}
     for name in nodes.down:
-        state = processes[name].state if name in processes else ""
-        shown_state = "restarting" if state in ("backoff", "running") else state
-        by_state.setdefault(shown_state, []).append(name)
+        process = processes.get(name, ProcessState(""))
+        by_state.setdefault(process.change or process.state, []).append(name)
     return tuple(_about_state(state, names, nodes, processes) for state, names in by_state.items())
 
 
-def _about_state(state: str, names: list[NodeId], nodes: VoterCount, processes: Processes) -> str:
+def _about_state(  # noqa: PLR0911 - a return for each state
+    state: str, names: list[NodeId], nodes: VoterCount, processes: Processes
+) -> str:
     """Return the statement on the nodes that are down, and whose processes are in one state."""
     match state:
-        case "restarting":
-            reasons = [brief(processes[name].reason) for name in names if processes[name].state == "backoff"]
-            why = f" ({reasons[0]})" if any(reasons) else ""
+        case Change.STARTING | Change.RESUMING | Change.STOPPING | Change.DOWN | "restarting":
+            return f"{are(names)} {state}."
+        case "running":
+            return f"{are(names)} running, but not answering. Run: zraft cluster logs {names[0]}"
+        case "backoff":
+            reason = brief(processes[names[0]].reason)
+            why = f" ({reason})" if reason else ""
             return f"{are(names)} down{why} and will be restarted."
         case "stopped":
             return f"{are(names)} stopped. Run: zraft cluster start {' '.join(names)}"

@@ -212,7 +212,7 @@ def _widths(nodes: Sequence[NodeRow], columns: int) -> dict[str, int]:
 def _cells(node: NodeRow, widths: Mapping[str, int]) -> dict[str, str]:
     """Return the text of each column before NOTE, by its title; long names are shortened."""
     status = node.status
-    has_ended = node.state in ("DOWN", "stopped", "FAILED", "restarting")
+    has_ended = node.state in ("DOWN", "stopped", "FAILED", "restarting", "starting")
     return {
         "NODE": fit(node.name, widths["NODE"]),
         "HOST": fit(node.host or "-", widths.get("HOST", 0)),

@@ -5,6 +5,20 @@ import {addressOf, byId, say} from './elements.js';
 const PATIENCE_MS = 20000;
 const AGAIN_MS = 2000;
 const DENIED_MS = 60000; // The leader logs each refusal.
+export const SIGNED_OUT = 'Your sign-in is no longer valid.';
+
+// Returns the status of the answer, with what was `found`, or the `reason` of a failure. Without an answer, the status is 0.
+export async function get(path, signal, {hasBody = true} = {}) {
+  try {
+    const answer = await fetch(addressOf(path), {signal});
+    const {status} = answer;
+    if (answer.ok) return {status, found: await (hasBody ? answer.json() : answer.body.cancel())};
+    const isOwn = answer.headers.get('Content-Type') === 'application/json'; // A proxy has pages of its own.
+    return {status, reason: (isOwn && (await answer.json()).error) || `status ${status}`};
+  } catch (error) {
+    return {status: 0, reason: error.message};
+  }
+}
 
 export class Asking {
   #name;
@@ -47,15 +61,11 @@ export class Asking {
 
   async #fetch(ended) {
     const signal = AbortSignal.any([ended, AbortSignal.timeout(PATIENCE_MS)]);
-    try {
-      const answer = await fetch(addressOf(`data/${this.#name}?${new URLSearchParams(this.#options())}`), {signal});
-      if (answer.ok) return {found: await answer.json()};
-      const isOwn = answer.headers.get('Content-Type') === 'application/json'; // A proxy has pages of its own.
-      const reason = (isOwn && (await answer.json()).error) || `status ${answer.status}`;
-      const isDenied = answer.status === 403;
-      return {problem: `${isDenied ? 'Not allowed' : 'Cannot be read'}: ${reason}`, isDenied};
-    } catch (error) {
-      return {problem: `The gateway does not answer: ${error.message}`};
-    }
+    const {status, found, reason} = await get(`data/${this.#name}?${new URLSearchParams(this.#options())}`, signal);
+    if (reason === undefined) return {found};
+    if (status === 0) return {problem: `The gateway does not answer: ${reason}`};
+    if (status === 401) return {problem: SIGNED_OUT};
+    const isDenied = status === 403;
+    return {problem: `${isDenied ? 'Not allowed' : 'Cannot be read'}: ${reason}`, isDenied};
   }
 }

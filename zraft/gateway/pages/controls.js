@@ -92,7 +92,8 @@ async function post(verb, body) {
       method: 'POST', headers: {'Content-Type': 'application/json'}, body: JSON.stringify(body),
     });
     const text = await answer.text();
-    const reason = answer.ok ? '' : reasonOf(text);
+    const refusal = answer.status === 401 ? 'your sign-in is no longer valid' : null;
+    const reason = answer.ok ? '' : refusal ?? reasonOf(text);
     return {isDone: answer.ok, reason, text: answer.ok ? text : `Not done: ${reason}`};
   } catch (error) {
     return {isDone: false, reason: 'the gateway is unreachable', text: `The gateway is unreachable: ${error.message}`};

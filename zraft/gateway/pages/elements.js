@@ -37,9 +37,39 @@ export function short(value, digitsMax) {
   return digits.length > digitsMax ? `…${digits.slice(2 - digitsMax)}` : digits;
 }
 
-// The same text again would be spoken again, and would end a selection.
+// The same text again would be spoken again. A new text would end a selection, so a selected one is edited instead.
 export function say(id, text) {
-  if (byId(id).textContent !== text) byId(id).textContent = text;
+  const element = byId(id);
+  if (element.textContent === text) return;
+  const selection = getSelection();
+  const isSelected = selection.rangeCount > 0 && selection.getRangeAt(0).intersectsNode(element);
+  if (isSelected && text && element.childNodes.length === 1 && element.firstChild instanceof Text) edit(element.firstChild, text);
+  else element.textContent = text;
+}
+
+// Changes a text node to `text`, and leaves their longest common sequence of words in place.
+function edit(node, text) {
+  const [before, after] = [node.data, text].map((each) => each.match(/\s+|\S+/g) ?? []);
+  // `common[old][fresh]` is the length of that sequence, from these two words on.
+  const common = Array.from({length: before.length + 1}, () => new Uint32Array(after.length + 1));
+  for (let old = before.length - 1; old >= 0; old--) {
+    for (let fresh = after.length - 1; fresh >= 0; fresh--) {
+      const kept = before[old] === after[fresh] ? common[old + 1][fresh + 1] + before[old].length : 0;
+      common[old][fresh] = Math.max(kept, common[old + 1][fresh], common[old][fresh + 1]);
+    }
+  }
+  let [old, fresh, offset] = [0, 0, 0];
+  while (old < before.length || fresh < after.length) {
+    if (before[old] === after[fresh]) {
+      old++;
+      offset += after[fresh++].length;
+    } else if (fresh < after.length && common[old][fresh] === common[old][fresh + 1]) {
+      node.insertData(offset, after[fresh]);
+      offset += after[fresh++].length;
+    } else {
+      node.deleteData(offset, before[old++].length);
+    }
+  }
 }
 
 // Gives `parent` an element for each item. That of an unchanged item stays, with its focus and with what is selected in it.

@@ -2,6 +2,7 @@
 
 // Draws the cluster from the events of ./live. All text comes in as text: textContent, never markup.
 
+import {get, SIGNED_OUT} from './asking.js';
 import {clearAnswer, drawControls} from './controls.js';
 import {drawSize, openData, tellData} from './data.js';
 import {byId, fill, make, say, shape, short, still} from './elements.js';
@@ -21,7 +22,8 @@ const LEVELS = {
   'NO LEADER': {tone: 'bad', sign: '✕'},
   'SPLIT BRAIN': {tone: 'bad', sign: '✕'},
 };
-const SILENT = ['DOWN', 'FAILED', 'stopped', 'paused', 'restarting'];
+const COMING = ['restarting', 'starting', 'resuming'];
+const SILENT = ['DOWN', 'FAILED', 'stopped', 'paused', ...COMING];
 const LENGTHS_OF_TIME = /\([^)]* before\)|was [^\s)]+\)|(,? ?for| in)? ?\d+(\.\d+)? (s|min|h|days)\b/g;
 
 const scene = {}; // The newest parts, as the gateway has sent them.
@@ -30,6 +32,7 @@ const due = new Set(); // The functions that have something new to draw.
 let clockAhead = 0; // By how many ms the clock of the gateway is ahead of this one.
 let heardAt = Date.now();
 let isLost = false;
+let isSignedOut = false;
 let announced = '';
 let askedAt = -Infinity; // When the last question for votes began to travel.
 
@@ -48,9 +51,9 @@ function drawVerdict() {
 
 function showVerdict(level, {tone, sign}, text, advice) {
   byId('verdict').dataset.tone = tone;
-  byId('level').textContent = `${sign} ${level}`;
-  byId('text').textContent = text;
-  byId('advice').textContent = advice;
+  say('level', `${sign} ${level}`);
+  say('text', text);
+  say('advice', advice);
   document.title = `${level} · ${scene.cluster ?? 'zraft'}`;
   const news = `${level}. ${text}`;
   // A leader that has led for one more second is no news for those who listen.
@@ -76,7 +79,7 @@ function kindOf(node) {
 }
 
 function signOf(node) {
-  if (SILENT.includes(node.state)) return node.state === 'restarting' ? '↻' : '✕';
+  if (SILENT.includes(node.state)) return COMING.includes(node.state) ? '↻' : '✕';
   return node.mark === '*' ? '★' : node.mark;
 }
 
@@ -195,7 +198,7 @@ function drawScript() {
   say('phase', phase === 'none' ? '' : `${phase}${node ? ` on ${node}` : ''}`);
   byId('phase').className = phase;
   say('command', scene.command || (program && `${program} (arguments not shown)`));
-  byId('script').textContent = isBad ? `✕ ${text}` : text;
+  say('script', isBad ? `✕ ${text}` : text);
   byId('script').classList.toggle('bad', isBad);
   const list = byId('output');
   const isAtEnd = list.scrollHeight - list.scrollTop - list.clientHeight < 8;
@@ -277,6 +280,7 @@ function take({at_ms: atMs, ...parts}) {
   clockAhead = atMs - Date.now();
   const wasLost = isLost;
   isLost = false;
+  isSignedOut = false;
   if (wasLost) clearAnswer();
   document.body.classList.remove('lost');
   Object.assign(scene, parts);
@@ -294,14 +298,30 @@ function drawDue() {
   due.clear();
 }
 
-function lose() {
-  if (isLost) return;
+function showLost(level, text, advice) {
   isLost = true;
   clearAnswer();
   document.body.classList.add('lost');
+  showVerdict(level, LEVELS.FAILING, `${text} The page shows the last known state.`, advice);
+}
+
+function lose() {
+  if (isLost) return;
   const since = new Date(heardAt + clockAhead).toISOString().slice(11, 19);
-  const text = `The gateway has been unreachable since ${since} UTC. The page shows the last known state.`;
-  showVerdict('NO CONNECTION', {tone: 'bad', sign: '✕'}, text, 'The page reconnects automatically.');
+  showLost('NO CONNECTION', `The gateway has been unreachable since ${since} UTC.`, 'The page reconnects automatically.');
+}
+
+function signOut() {
+  isSignedOut = true;
+  showLost('SIGNED OUT', SIGNED_OUT, 'Reload the page to sign in again.');
+}
+
+// An `EventSource` does not tell why it was refused, so this asks again.
+async function explainRefusal() {
+  const {status, reason} = await get('live', AbortSignal.timeout(SILENCE_MS), {hasBody: false});
+  if (!isLost) return;
+  if (status === 401) signOut();
+  if (status === 403) showLost('NOT ALLOWED', `The gateway refuses this page: ${reason}.`, '');
 }
 
 function connect() {
@@ -321,9 +341,12 @@ function connect() {
   source.addEventListener('hello', hear((hello) => Object.assign(scene, {administers: hello.administers, command: ''})));
   source.addEventListener('scene', hear(take));
   source.addEventListener('moves', hear(drawMoves));
+  source.addEventListener('removed', hear(signOut));
   source.addEventListener('error', () => {
     lose();
-    if (source.readyState === EventSource.CLOSED) again(AGAIN_MS); // The browser gives up after some errors.
+    if (source.readyState !== EventSource.CLOSED) return;
+    again(AGAIN_MS); // The browser gives up after an answer that is no stream.
+    if (!isSignedOut) explainRefusal();
   });
 }
 

@@ -65,52 +65,63 @@ class NewestRun:
         return [self._lines[key] for key in sorted(self._lines)] if node == run_node else []
 
 
+class Edition(NamedTuple):
+    """Names one job of a node. A restart of the node may bring another, and ``zraft job set`` does."""
+
+    boot_id: str
+    changes: int
+
+    @classmethod
+    def of(cls, event: Event, status: Status) -> Edition:
+        """Return the edition that a status tells of."""
+        return cls(event.boot_id, status.job_changes)
+
+
 class NodeJob(NamedTuple):
-    """What one process of a node has reported about the job."""
+    """What a node has reported about one edition of its job."""
 
     node: NodeId
-    boot_id: str
+    edition: Edition
     script: Hook | None
     """Its leader hook; None without a job, or if the gateway's key may not see the settings."""
     events: list[Event]
 
 
 class JobReader:
-    """Asks each process of a node once for its command, which no event has, and for what it printed before.
+    """Asks a node once for each `Edition` of its job: for the command, which no event has, and for earlier output.
 
-    A *boot id* identifies one process of a node, so a restarted node is asked again. The questions run in
-    `executor`, one round at a time.
+    The questions run in `executor`, one round at a time.
     """
 
     def __init__(self, config: Config, executor: Executor) -> None:
         self._config = config
         self._executor = executor
-        self._read: dict[NodeId, str] = {}
-        """For each node, the boot id of the process that has answered."""
-        self._wanted: dict[NodeId, str] = {}
-        """For each node with a job, the boot id in its newest status since the last `take`."""
+        self._read: dict[NodeId, Edition] = {}
+        """For each node, the edition for which it has answered."""
+        self._wanted: dict[NodeId, Edition] = {}
+        """For each node with a job, the edition in its newest status since the last `take`."""
         self._answers: Future[list[NodeJob]] | None = None
 
     def add(self, event: Event) -> None:
         """Take in an event of any kind. A node that has not answered is asked again after its next status."""
         status = data_as(event, Status) if event.kind == "status" else None
         if status is not None and status.has_job:
-            self._wanted[event.node] = event.boot_id
+            self._wanted[event.node] = Edition.of(event, status)
 
     def take(self) -> list[NodeJob]:
         """Return the answers that have arrived, and send the questions that are due. Never waits."""
         if self._answers is not None and not self._answers.done():
             return []
         found = [] if self._answers is None else self._answers.result()
-        self._read |= {each.node: each.boot_id for each in found}
-        # The nodes whose current process has not answered yet.
+        self._read |= {each.node: each.edition for each in found}
+        # The nodes whose current job is not known yet.
         due = dict(self._wanted.items() - self._read.items())
         self._wanted.clear()
         self._answers = self._executor.submit(self._ask, due) if due else None
         return found
 
-    def _ask(self, boot_ids: Mapping[NodeId, str]) -> list[NodeJob]:
+    def _ask(self, editions: Mapping[NodeId, Edition]) -> list[NodeJob]:
         config, statuses = ask_all(self._config, settings=True)
         scripts = {node: reported_job(report).leader for node, report in drift.reports(statuses).items()}
-        output = read_output(config, {node: statuses.get(node) for node in boot_ids})
-        return [NodeJob(node, boot_ids[node], scripts.get(node), events) for node, events in output.events.items()]
+        output = read_output(config, {node: statuses.get(node) for node in editions})
+        return [NodeJob(node, editions[node], scripts.get(node), events) for node, events in output.events.items()]

@@ -158,10 +158,20 @@ class Pages:
         if self.is_empty:
             self._parts.clear()
 
-    def end(self, is_kept: Callable[[User], bool] = lambda user: False) -> None:
-        """End all streams, or those of some users."""
+    def end(self) -> None:
+        """End all streams."""
         for page in self._pages:
-            if not is_kept(page.user):
+            page.end()
+
+    def end_changed(self, present: Callable[[User], User | None]) -> None:
+        """End the streams of the users who differ from their `present` selves, and tell those who were removed.
+
+        A browser may hold back the refusal of the next request, while it asks for another password.
+        """
+        for page in self._pages:
+            if (user := present(page.user)) is None:
+                page.put(message("removed", b"{}"))
+            if user != page.user:
                 page.end()
 
 
@@ -328,8 +338,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     """Provide the pages while the application runs."""
     live = app.state.live = Live(app.state.backend.config, hides_output=app.state.settings.hides_output)
     logins = app.state.logins
-    # When the users file changes, end the pages of the users who have changed.
-    logins.on_change.append(lambda: live.pages.end(lambda user: logins.present(user) == user))
+    logins.on_change.append(lambda: live.pages.end_changed(logins.present))
     yield
     live.pages.end()
     await asyncio.to_thread(live.watcher.end)

@@ -23,13 +23,14 @@ from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.cluster import faults
 from zraft.config import Config
 from zraft.config.job.definition import Arguments, Script
-from zraft.gateway.ui.job_card import OUTPUT_MAX, Line, NewestRun, NodeJob
+from zraft.gateway.ui.job_card import OUTPUT_MAX, Edition, Line, NewestRun, NodeJob
 from zraft.job.state import holder_words
 from zraft.job.state.command_words import arguments_text, program_text
 from zraft.job.state.job_state import Cause as JobCause
 from zraft.job.state.job_state import JobState, Phase, job_state
 from zraft.job.state.job_words import explain, handover
 from zraft.job.state.runs import Run
+from zraft.job.state.sentences import sentence
 from zraft.monitor.drill import is_target, offers
 from zraft.monitor.election_words import election_cause, leader_fate, vote_count
 from zraft.monitor.feed import Arrival
@@ -62,7 +63,7 @@ NEWS_MS = 5_000
 """An event that is older than this on arrival is not animated, since a node first sends its past events."""
 JUST_MS = 1_000
 """Anything more recent than this is described as "just now"."""
-_SILENT = ("DOWN", "FAILED", "stopped", "paused", "restarting")
+_SILENT = ("DOWN", "FAILED", "stopped", "paused", "restarting", "starting", "resuming")
 """The states of a node that does not answer."""
 _ENDED = ("ended", "stopped", "paused", "failed")
 """What the supervisor says of a process that will not answer."""
@@ -100,8 +101,10 @@ class Picture:
         self.has_status = False
         """Whether any node has told its status."""
         self._run = NewestRun()
-        self._scripts: dict[NodeId, Script | None] = {}
+        self._jobs: dict[NodeId, NodeJob] = {}
         """The job of each node that was asked."""
+        self._editions: dict[NodeId, Edition] = {}
+        """The edition of each node's job, by its newest status."""
         self._moves: dict[tuple[str, NodeId, NodeId], dict[str, Any]] = {}
         """The moves that were not sent yet, by their kind, sender and receiver."""
         self._reasons: dict[Term, str] = {}
@@ -128,6 +131,8 @@ class Picture:
             return
         if event.kind == "status":
             self.has_status = True
+        if isinstance(body, Status):
+            self._editions[event.node] = Edition.of(event, body)
         has_ended = isinstance(body, ProcessEvent) and body.what in _ENDED
         if event.kind == "status" or isinstance(body, GoneEvent) or has_ended:
             self._heard.add(event.node)
@@ -138,10 +143,10 @@ class Picture:
 
     def add_job(self, answer: NodeJob) -> None:
         """Take in what a node has said of its job. After its first answer, all its lines come as events."""
-        if answer.node not in self._scripts:
+        if answer.node not in self._jobs:
             for event, body in decoded(map(self._shown, answer.events)):
                 self._run.add(event, body)
-        self._scripts[answer.node] = answer.script
+        self._jobs[answer.node] = answer._replace(events=[])
 
     def _shown(self, event: Event) -> Event:
         return event_without_output(event) if self._hides_output else event
@@ -162,7 +167,7 @@ class Picture:
             self._leaders = {each.period.term: each.period.node for each in periods}
         found = {
             "cluster": self._config.cluster.name,
-            "verdict": scene.verdict.as_keys(),
+            "verdict": scene.verdict.as_keys() | {"advice": paragraph(scene.verdict.statements)},
             "majority": scene.majority,
             "groups": scene.groups,
             "nodes": [node_part(node, wall_ms) for node in scene.nodes],
@@ -213,8 +218,12 @@ class Picture:
         has_job = not _lacks_job(job, scene.nodes)
         if has_job and self._hides_output:
             lines = [Line(None, "This gateway hides the job's output. Run: zraft job logs")]
-        # If the job has no node, show the command of the first node that was asked.
-        script = self._scripts.get(node or min(self._scripts, default=""))
+        # If the job has no node, show the command of the first node that is up. The others may have missed a change.
+        asked = [each.name for each in scene.nodes if each.is_up and each.name in self._jobs]
+        known = self._jobs.get(node or min(asked, default=""))
+        # A command that was replaced is not shown, even before its successor is known.
+        has_command = has_job and (known is None or known.edition == self._editions.get(known.node))
+        script = None if known is None else known.script
         shown_script = script or Script(Arguments(self._run.file))
         card = {
             "node": node,
@@ -222,11 +231,16 @@ class Picture:
             "is_bad": is_bad,
             "phase": job.phase if has_job else Phase.NONE,
             "run_node": job.node,
-            "program": program_text(shown_script) if has_job else "",
+            "program": program_text(shown_script) if has_command else "",
             "output": [line.text for line in lines],
             "printed_ms": [line.at_ms for line in lines],
         }
-        return {"script": card, COMMAND: arguments_text(script) if script and has_job else ""}
+        return {"script": card, COMMAND: arguments_text(script) if script and has_command else ""}
+
+
+def paragraph(statements: Iterable[str]) -> str:
+    """Join statements. One that ends with a command or with output has no full stop, so its line ends there."""
+    return "".join(f"{each} " if each.endswith(".") else f"{each}\n" for each in statements if each).rstrip()
 
 
 def store_part(use: StoreUse | None) -> dict[str, Any]:
@@ -331,22 +345,20 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     is_explanation_enough = job.phase is Phase.STOPPED or is_stranded or job.is_blocked
     sentences = [] if is_explanation_enough else [_phase_text(job)]
     sentences += holder_words.outcome(job.facts.lease.power_off)
-    if (explanation := explain(job)) is not None:
-        # `text` says what is wrong, and `line` adds the advice to that.
-        text = explanation.line if has_advice else explanation.text.removesuffix(".")
-        full_stop = "" if "Run: " in text else "."  # A full stop after a command would be copied with it.
-        sentences.append(f"{_capitalized(text)}{full_stop}")
+    explanation = None if job.has_just_started else explain(job)
+    if explanation is not None:
+        sentences += explanation.statements if has_advice else [sentence(explanation.text)]
     elif job.is_paused:
         sentences.append("Hooks are paused, so there is no failover.")
     is_bad = explanation is not None and job.cause is not JobCause.FINISHING
-    return node, " ".join(filter(None, sentences)), is_bad, ""
+    return node, paragraph(sentences), is_bad, ""
 
 
 def _phase_text(job: JobState) -> str:  # noqa: PLR0911 - a return for each state
     """Return a sentence about what the job does now, or last did."""
     facts = job.facts
     if job.run is not None:
-        is_starting = job.phase is Phase.STARTING and job.fault is None
+        is_starting = job.phase is Phase.STARTING and (job.fault is None or job.has_just_started)
         text = _present_run_text(job.run)
         return f"{text} The job is not ready yet." if is_starting else text
     if facts.leader is not None and (power_off := holder_words.wait_text(facts.leader.node, facts.lease.power_off)):
@@ -357,19 +369,13 @@ def _phase_text(job: JobState) -> str:  # noqa: PLR0911 - a return for each stat
         )
         return f"Last ran on {facts.last_node}, which is unreachable.{ends}"
     if facts.leader is not None and facts.lease.waits_for and not job.is_paused:
-        return " ".join(filter(None, handover(facts).advice))
+        return paragraph(handover(facts).advice)
     if job.phase is Phase.UNKNOWN:
         return "Unknown, because nodes are unreachable."
     if job.phase is Phase.NONE:
         return ""
     newest = max(facts.runs.values(), key=lambda run: run.told.term, default=None)
     return "The job has not run since the nodes started." if newest is None else run_text(newest)
-
-
-def _capitalized(text: str) -> str:
-    """Return a text as the start of a sentence. Names, such as those of nodes, stay as they are."""
-    first, _, rest = text.partition(" ")
-    return f"{first.capitalize()} {rest}" if first in ("the", "no", "scripts", "hooks") else text
 
 
 def _present_run_text(run: Run) -> str:

@@ -213,6 +213,11 @@ class JobState(NamedTuple):
         return None if self.fault is None else _EFFECTS[self.fault.cause].severity
 
     @property
+    def has_just_started(self) -> bool:
+        """Whether the start is only late because of the wait before it, and the run itself is still in time."""
+        return self.cause is Cause.SLOW_START and self.run is not None and self.run.told.ago_ms < START_WITHIN_MS
+
+    @property
     def is_blocked(self) -> bool:
         """Whether the job waits for its last node after a failure."""
         return self.cause in (Cause.TAKEOVER_BLOCKED, Cause.POWER_OFF_FAILED)

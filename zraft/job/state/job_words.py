@@ -61,6 +61,8 @@ def explain(job: JobState) -> Words | None:
     """Return the words for the job's fault; None if it has none."""
     if job.fault is None:
         return None
+    if job.has_just_started:
+        return Words(f"the job is starting on {job.node}")
     words = _explain(job.fault, job.facts)
     finishing = finishing_text(job.facts.finishing_run)
     if finishing and job.severity is Severity.FAILING:
@@ -244,7 +246,7 @@ def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
         return Words(text, (may_run, repair, "Run: zraft job stop && zraft job start"))
     text = f"the follower hook keeps failing on the former leader {fault.node}: {condition.follower_failure}"
     stop = facts.lease.stop
-    stopped = "" if stop is None else f"The job is stopped {since_text(stop)}, until zraft job start."
+    stopped = "" if stop is None else f"The job is stopped {since_text(stop)}, until you start it. Run: zraft job start"
     return Words(text, (may_run, _follower_output(fault.node, facts), repair, stopped, "Run: zraft job logs"))
 
 
