@@ -131,7 +131,7 @@ def test_fault_and_its_end_bring_no_false_advice(tab: Tab, cluster: Cluster, rol
     do(tab, node, verb)
     if undo:
         tab.until("#advice", f"zraft cluster {undo} {node}")
-        eventually("the others miss it", lambda: any(each.unconnected for each in cluster.statuses().values()))
+        eventually("the others miss it", lambda: any(each.hindered for each in cluster.statuses().values()))
         do(tab, node, undo)
     else:
         eventually("it is down", lambda: any("2 of 3" in each for each in tab.run("seen")))
@@ -142,16 +142,31 @@ def test_fault_and_its_end_bring_no_false_advice(tab: Tab, cluster: Cluster, rol
     assert undo == "resume" or any(f"{node} is starting." in each for each in seen)
 
 
+def test_loss_and_return_of_the_quorum_bring_no_false_advice(tab: Tab, cluster: Cluster) -> None:
+    followers = sorted({"n1", "n2", "n3"} - {cluster.await_leader(3).node})
+    tab.run(RECORD)
+    cluster.control("kill", followers[0])
+    cluster.control("stop", followers[1])
+    tab.until("#advice", "is stopped")
+    cluster.control("stop", followers[0])
+    tab.until("#advice", "are stopped")
+    cluster.control("start", *followers)
+    await_well(tab)
+    seen = tab.run("seen")
+    print(*seen, sep="\n")
+    assert not [each for each in seen if re.search(FALSE, each)]
+
+
 def test_blocked_job_is_told_once_and_whole(tab: Tab, cluster: Cluster) -> None:
     broken = cluster.place / "broken"
     lead = write_script(cluster.place / "lead", "true")
     follow = write_script(cluster.place / "follow", f"test ! -e {broken}")
     cluster.run("job", "set", "--leader-script", lead, "--follower-script", follow)
     await_well(tab)
-    node = cluster.leader()
+    led = cluster.await_leader(3)
     broken.touch()
-    cluster.run("transfer", code=None)
-    command = f"zraft job start --assume-stopped {node}"
+    cluster.transfer(led)
+    command = f"zraft job start --assume-stopped {led.node}"
     tab.look(390, 844, still=True)
     assert f"{command}." not in tab.until("#advice", command) + tab.until("#script", command)
     bottoms = "['advice', 'verdict'].map((id) => document.getElementById(id).getBoundingClientRect().bottom)"

@@ -114,13 +114,8 @@ def happenings(events: Iterable[Event | Decoded], *, folds: bool = True) -> list
         if isinstance(body, StartedEvent)
     ]
     periods = judged_periods([], ordered)
-    found = [
-        *_of_leaders(periods, ordered),
-        *_of_scripts(ordered),
-        *_of_hooks(ordered, folds=folds),
-        *_of_runs(ordered),
-    ]
-    found += [*_of_links(ordered), *_of_members(ordered)]
+    found = [*_of_leaders(periods, ordered), *_of_scripts(ordered), *_of_hooks(ordered, folds=folds)]
+    found += [*_of_runs(ordered), *_of_links(ordered), *_of_members(ordered)]
     if folds:
         found += [*_fold_restarts(restarts), *fold_starts(starts)]
     else:

@@ -218,7 +218,7 @@ class HostChecks:
 
 
 class CurrentJob(msgspec.Struct):
-    """What a node has derived from ``hooks``, apart from its scheduler. A reload replaces all fields."""
+    """What a node has derived from ``hooks``, apart from its scheduler. A reload changes all fields."""
 
     config: Config
     checks: HostChecks

@@ -113,9 +113,7 @@ class StatusReporter(msgspec.Struct):
             voters=list(raft.memberships.current.voters),
             outgoing=self._outgoing(),
             hindered=self.stalls.all(),
-            replicated={name: each.match_index for name, each in role.progress.items()}
-            if isinstance(role, Leader)
-            else {},
+            replicated=self._replicated(),
             conflicts=conflicts,
             # After a forced recovery: this node's part of the cluster, the other parts that have a leader, and why
             # this node has withdrawn.
@@ -133,6 +131,10 @@ class StatusReporter(msgspec.Struct):
             fails_back=raft.settings.failback_after_ms != inf,
             **host.health(),
         )
+
+    def _replicated(self) -> dict[NodeId, int]:
+        role = self.raft.role
+        return {name: each.match_index for name, each in role.progress.items()} if isinstance(role, Leader) else {}
 
     def _outgoing(self) -> list[NodeId]:
         """Return the old voters of a joint consensus. They count again if the leader fails to commit its end."""
