@@ -108,6 +108,7 @@ def test_supervisor_knows_why_a_node_is_down(process: ProcessState, advice: str)
 
 
 def test_unhealthy_node_is_named() -> None:
+    assert verdict(n3=status("n3", healthy=False, uptime_s=0.5))[2] == "n3 is starting."
     level, _, advice = verdict(n3=status("n3", healthy=False))
     assert (level, advice) == (Level.DEGRADED, "n3 is not healthy. Run: zraft status n3")
 

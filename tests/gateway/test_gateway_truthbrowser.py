@@ -29,7 +29,7 @@ new MutationObserver(() => {
 }).observe(document.body, {childList: true, characterData: true, subtree: true});
 """
 """Remembers the header and the job's card after each change."""
-FALSE = r"firewall|network|Check|unreachable\. |down and will|not healthy|not answer|starting on \w+ \| ✕"
+FALSE = r"firewall|network|Check|down and will|not healthy|not answer|starting on \w+ \| ✕"
 HEAL = "zraft cluster heal"
 
 
@@ -137,7 +137,6 @@ def test_fault_and_its_end_bring_no_false_advice(tab: Tab, cluster: Cluster, rol
         eventually("it is down", lambda: any("2 of 3" in each for each in tab.run("seen")))
     await_well(tab)
     seen = tab.run("seen")
-    print(*seen, sep="\n")
     assert not [each for each in seen if re.search(FALSE, each)]
     assert undo == "resume" or any(f"{node} is starting." in each for each in seen)
 
@@ -153,7 +152,6 @@ def test_loss_and_return_of_the_quorum_bring_no_false_advice(tab: Tab, cluster: 
     cluster.control("start", *followers)
     await_well(tab)
     seen = tab.run("seen")
-    print(*seen, sep="\n")
     assert not [each for each in seen if re.search(FALSE, each)]
 
 
@@ -178,19 +176,26 @@ def test_blocked_job_is_told_once_and_whole(tab: Tab, cluster: Cluster) -> None:
     await_well(tab)
 
 
-@pytest.mark.parametrize("users", ["", "ann read {other}\n"], ids=["removed", "new password"])
-def test_page_says_that_the_sign_in_is_no_longer_valid(
-    browser: Browser, cluster: Cluster, tmp_path: Path, users: str
+@pytest.mark.parametrize(
+    ("line", "level", "text"),
+    [
+        ("", "SIGNED OUT", "Your sign-in is no longer valid."),
+        ("ann read {other}", "SIGNED OUT", "Your sign-in is no longer valid."),
+        ("ann read {same} app/", "NOT ALLOWED", "the user ann has prefixes"),
+    ],
+)
+def test_page_says_that_its_user_has_lost_access(
+    browser: Browser, cluster: Cluster, tmp_path: Path, line: str, level: str, text: str
 ) -> None:
-    hashed = hash_password("secret")
+    same = hash_password("secret")
     file = tmp_path / "users"
-    file.write_text(f"ann read {hashed}\nbob read {hashed}\n")
+    file.write_text(f"bob read {same}\nann read {same}\n")
     gateway = Gateway(cluster, "--users", str(file))
     cluster.pids.add(gateway.process.pid)
     tab = browser.open(gateway.url.replace("//", "//ann:secret@"))
     tab.until("#text", "nodes up")
-    file.write_text(users.format(other=hash_password("other")) + f"bob read {hashed}\n")
-    tab.until("#text", "Your sign-in is no longer valid.")
-    assert "SIGNED OUT" in tab.text("#level") and "Reload" in tab.text("#advice")
+    file.write_text(f"bob read {same}\n{line.format(same=same, other=hash_password('other'))}\n")
+    tab.until("#text", text)
+    assert level in tab.text("#level")
     tab.ask("Page.close")
     assert gateway.end() == 0

@@ -238,3 +238,18 @@ def test_node_that_fails_after_a_restart_is_an_alarm() -> None:
     failed = event(1_500, "n1", "process", what="failed", reason="exit code 2")
     found = happenings([*restart(1_000, "n1")[:3], failed])
     assert [(each.text.split(",")[0], each.is_bad) for each in found] == [("restarted", False), ("FAILED", True)]
+
+
+def test_follower_hook_that_keeps_failing_has_one_line_and_its_success_another() -> None:
+    def ended(at: int, code: int, node: str = "n1") -> Event:
+        return script(at, node, seq=at, event="follower", state="ended", exit_code=code)
+
+    failures = [ended(at, 3) for at in range(1_000, 13_000, 1_000)]
+    others = [ended(500, 0), won(2_500, "n2", 2), ended(3_500, 0, "n3"), ended(13_000, 0), ended(14_000, 0)]
+    assert lines(*failures, *others, ended(15_000, 3)) == [
+        "n2 elected leader in term 2 with 2 of 3 votes",
+        "n1 follower hook FAILED: exit code 3 (./lead), 12 times in 11 s",
+        "n1 follower hook succeeded",
+        "n1 follower hook FAILED: exit code 3 (./lead)",
+    ]
+    assert len(happenings(failures, folds=False)) == 12

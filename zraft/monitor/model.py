@@ -231,12 +231,8 @@ class MonitorModel:
     def _update_node(self, event: Event, body: FeedBody | None, now_ms: float) -> None:
         """Update the present state of a node from one of its own events."""
         self._gone.pop(event.node, None)
-        process = self._processes.get(event.node)
-        if process is not None and event.wall_ms > self._processes_at[event.node]:
-            if self._counts_silence and (process.change or process.state in ("running", "paused")):
-                self._processes[event.node] = process._replace(state="running")
-            else:
-                del self._processes[event.node]  # It was started without the supervisor.
+        if event.node in self._processes and event.wall_ms > self._processes_at[event.node]:
+            self._note_life(event)
         if isinstance(body, Status):
             self._status_events[event.node] = event
             self._update_held(body)
@@ -244,6 +240,17 @@ class MonitorModel:
         self._update_status(event.node, body, now_ms)
         if not self._counts_silence:
             self._follow_recorded(event.node, body, now_ms)
+
+    def _note_life(self, event: Event) -> None:
+        """Update the state of a process from an event of its node that is newer than the supervisor's."""
+        process = self._processes.pop(event.node)
+        if not self._counts_silence:
+            return
+        if process.state == "paused":  # The supervisor's record of that is read a moment later.
+            self._processes[event.node] = ProcessState("running", change=Change.RESUMING)
+            self._processes_at[event.node] = event.wall_ms
+        elif process.change or process.state == "running":  # Otherwise it was started without the supervisor.
+            self._processes[event.node] = process._replace(state="running")
 
     def _follow_recorded(self, node: NodeId, body: FeedBody | None, now_ms: float) -> None:
         """Derive from a recorded event what a live cluster tells in its statuses."""

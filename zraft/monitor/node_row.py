@@ -12,7 +12,7 @@ the job, and its `told` is what the node has reported of that run.
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from zraft.admin.observe.process_changes import Change
+from zraft.admin.observe.process_changes import Change, is_starting
 from zraft.admin.observe.roles import role_word
 from zraft.admin.observe.verdict import ProcessState, brief
 from zraft.discovery.hostnames import hosts_of, with_hosts
@@ -202,7 +202,7 @@ def _up(status: Status, cluster: Cluster) -> _Summary:
         shortfall = "" if voters.has_majority(possible_votes) else f", can get {len(possible_votes)}"
         return _Summary("?", role_word(status.role), f"needs {voters.majority} votes{shortfall}")
     why_stalled = str(cluster.voter_count.stalled.get(status.node, ""))
-    mark = " " if status.healthy and not why_stalled else "!"
+    mark = " " if (status.healthy or is_starting(status)) and not why_stalled else "!"
     return _Summary(mark, str(status.role or "-"), why_stalled or _about(status, cluster))
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from zraft.raft.types import NodeId
 from zraft.wire.requests import StallReason, Status
-from zraft.wire.voter_count import ARRIVING
+from zraft.wire.voter_count import ARRIVING, ARRIVING_S
 
 RESUMING_MS = 5_000
 """How long the nodes may need to notice that a paused one is back."""
@@ -27,6 +27,11 @@ class Change(StrEnum):
     STOPPING = auto()
     DOWN = auto()
     """Its connection has broken, and the supervisor has not said why yet."""
+
+
+def is_starting(status: Status) -> bool:
+    """Return whether a node is so new that its guard need not answer yet. Until that does, it is not healthy."""
+    return status.uptime_s < ARRIVING_S
 
 
 def excused(statuses: Mapping[NodeId, Status | None], changing: set[NodeId]) -> dict[NodeId, Status | None]:

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from zraft.admin.observe.causes import about_links, about_slow_nodes, connected_spare, witnesses
 from zraft.admin.observe.findings import Finding, Kind, Level, Verdict, verdict_of
-from zraft.admin.observe.process_changes import Change, excused
+from zraft.admin.observe.process_changes import Change, excused, is_starting
 from zraft.client.transport.status import differences, elected, is_removed
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.job.state import addresses, holder_words
@@ -168,7 +168,9 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
         yield Finding(Kind.STALLED, Level.DEGRADED, advice=(too_old,))
     yield from _degraded_by(Kind.BROKEN_LINKS, about_links(nodes))
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
-        yield Finding(Kind.UNHEALTHY, Level.DEGRADED, advice=(f"{are(ill)} not healthy. Run: zraft status {ill[0]}",))
+        settled = [name for name in ill if not is_starting(nodes.known[name])]
+        text = f"{are(settled)} not healthy. Run: zraft status {settled[0]}" if settled else f"{are(ill)} starting."
+        yield Finding(Kind.UNHEALTHY, Level.DEGRADED, advice=(text,))
 
 
 def _degraded_by(kind: Kind, *advice: str) -> list[Finding]:

@@ -254,8 +254,8 @@ function drawView() {
   byId('output').scrollTop = byId('output').scrollHeight; // It could not follow while it was hidden.
   byId('to-cluster').ariaCurrent = isData ? null : 'page';
   byId('to-data').ariaCurrent = isData ? 'page' : null;
-  logs.run(!byId('cluster-view').hidden && !document.hidden);
-  openData(isData ? new URLSearchParams(options) : null);
+  logs.run(!byId('cluster-view').hidden && !document.hidden && !isSignedOut);
+  openData(isData && !isSignedOut ? new URLSearchParams(options) : null);
 }
 
 function drawLeaderless() {
@@ -280,12 +280,13 @@ function take({at_ms: atMs, ...parts}) {
   clockAhead = atMs - Date.now();
   const wasLost = isLost;
   isLost = false;
+  const wasSignedOut = isSignedOut;
   isSignedOut = false;
   if (wasLost) clearAnswer();
   document.body.classList.remove('lost');
   Object.assign(scene, parts);
   if (byId('cluster').textContent !== scene.cluster) byId('cluster').textContent = scene.cluster;
-  if (byId('cluster-view').hidden && byId('data-view').hidden) drawView();
+  if (wasSignedOut || (byId('cluster-view').hidden && byId('data-view').hidden)) drawView();
   for (const [draw, names] of DRAWN_FROM) {
     if (wasLost || names.some((name) => name in parts)) due.add(draw);
   }
@@ -313,6 +314,7 @@ function lose() {
 
 function signOut() {
   isSignedOut = true;
+  drawView();
   showLost('SIGNED OUT', SIGNED_OUT, 'Reload the page to sign in again.');
 }
 
@@ -341,7 +343,7 @@ function connect() {
   source.addEventListener('hello', hear((hello) => Object.assign(scene, {administers: hello.administers, command: ''})));
   source.addEventListener('scene', hear(take));
   source.addEventListener('moves', hear(drawMoves));
-  source.addEventListener('removed', hear(signOut));
+  source.addEventListener('signed-out', hear(signOut));
   source.addEventListener('error', () => {
     lose();
     if (source.readyState !== EventSource.CLOSED) return;

@@ -164,13 +164,14 @@ class Pages:
             page.end()
 
     def end_changed(self, present: Callable[[User], User | None]) -> None:
-        """End the streams of the users who differ from their `present` selves, and tell those who were removed.
+        """End the streams of the users who differ from their `present` selves, and tell those whose password is void.
 
         A browser may hold back the refusal of the next request, while it asks for another password.
         """
         for page in self._pages:
-            if (user := present(page.user)) is None:
-                page.put(message("removed", b"{}"))
+            user = present(page.user)
+            if user is None or user.hash != page.user.hash:
+                page.put(message("signed-out", b"{}"))
             if user != page.user:
                 page.end()
 
