@@ -185,7 +185,7 @@ def test_blocked_job_is_told_once_and_whole(tab: Tab, cluster: Cluster) -> None:
     ],
 )
 def test_page_says_that_its_user_has_lost_access(
-    browser: Browser, cluster: Cluster, tmp_path: Path, line: str, level: str, text: str
+    browser: Browser, cluster: Cluster, tmp_path: Path, *, line: str, level: str, text: str
 ) -> None:
     same = hash_password("secret")
     file = tmp_path / "users"

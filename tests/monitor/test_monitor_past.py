@@ -40,7 +40,7 @@ def test_leader_that_was_killed_leads_no_more() -> None:
     past = Past()
     assert past.add("n1", "process", what="ended", reason="killed by SIGKILL").verdict.level is Level.NO_LEADER
     scene = past.add("n1", "process", what="started")
-    assert [row.state for row in scene.nodes] == ["DOWN", "follower", "follower"]
+    assert [row.state for row in scene.nodes] == ["starting", "follower", "follower"]
 
 
 def test_nobody_starts_the_nodes_of_a_killed_supervisor() -> None:
@@ -62,4 +62,4 @@ def test_node_that_restarts_by_command_is_no_alarm_until_it_fails() -> None:
         past.add("n2", "process", what=what, **more).nodes[1]
         for what, more in (("ended", {"planned": True}), ("started", {}), ("ended", {"reason": "exit code 1"}))
     ]
-    assert [(row.mark, row.state) for row in rows] == [(" ", "restarting"), (" ", "restarting"), ("!", "DOWN")]
+    assert [(row.mark, row.state) for row in rows] == [(" ", "restarting"), (" ", "starting"), ("!", "DOWN")]

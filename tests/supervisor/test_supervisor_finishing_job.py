@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from zraft.admin.observe.process_changes import RESUMING_MS
 from zraft.cluster.stop_request import ask_to_stop
 from zraft.errors import Unavailable
 from zraft.signals import ALONE, CLUSTER_STOPS
@@ -146,3 +147,19 @@ def test_stopped_node_stays_stopped_although_it_exits_with_1():
     node.process.returncode = 1
     node.handle_exit(0)
     assert (node.state, node.reason, node.deadline_ms) == ("stopped", "", None)
+
+
+def test_process_is_between_states_until_its_answers_show_otherwise():
+    node = started()
+    changes = [node.change]
+    for step in (
+        lambda: answer(node),
+        node.pause,
+        lambda: node.resume(100),
+        lambda: answer(node, 200),
+        lambda: answer(node, 100 + RESUMING_MS),
+        lambda: node.stop(9_000),
+    ):
+        step()
+        changes.append(node.change)
+    assert changes == ["starting", "", "", "resuming", "resuming", "", "stopping"]
