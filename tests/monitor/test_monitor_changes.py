@@ -14,6 +14,7 @@ from zraft.gateway.ui.scene import Picture, paragraph
 from zraft.monitor.feed import Arrival
 from zraft.monitor.feed_events import LOGS, OWN_KIND_OF, GoneEvent, LogPart
 from zraft.wire.events import Event
+from zraft.wire.generations import Generation, Side
 from zraft.wire.readiness import START_WITHIN_MS, Outage
 from zraft.wire.requests import EntryView, StallReason, Status
 from zraft.wire.script_lease import ScriptRun
@@ -119,6 +120,15 @@ def test_log_of_a_stopped_node_lacks_what_a_later_term_may_have_replaced() -> No
     watched.process("n2", "stopped")
     row = watched.picture.logs(watched.now, watched.now).rows[1]
     assert (sorted(row.boxes), row.last_index) == ([1, 2], 2)
+
+
+def test_log_of_a_stopped_node_takes_nothing_from_another_generation() -> None:
+    watched = Watched()
+    watched.process("n2", "stopped")
+    watched.status("n1", 42, replicated={"n2": 42}, side=Side(Generation(10**15, 1), "n1", ("n1",), ("disk",)))
+    watched.log("n1", 42, committed=42)
+    row = watched.picture.logs(watched.now, watched.now).rows[1]
+    assert (row.boxes, row.last_index) == ({}, 2)
 
 
 def test_command_ends_its_line_without_a_full_stop() -> None:

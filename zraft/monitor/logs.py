@@ -160,17 +160,15 @@ class LogTable:
         """Return the logs of these nodes."""
         logs = [self._logs.get(node.name) or _Log() for node in nodes]
         committed = {entry.index: entry for log in logs for entry in log.part.entries if entry.committed}
-        generations = {node.status.generation for node in nodes if node.status is not None}
+        if len({node.status.generation for node in nodes if node.status is not None}) > 1:
+            committed.clear()  # After a recovery, nodes may have committed different entries at one index.
         rows = []
         first_replaced = []
         for node, log in zip(nodes, logs, strict=True):
             replaced = {index: term for index, (term, at_ms) in log.replaced.items() if now_ms < at_ms + MARKED_MS}
             boxes = {entry.index: Box(entry, replaced.get(entry.index, 0)) for entry in log.part.entries}
             row = LogRow(node, boxes, log.part.last_index)
-            # After a recovery, nodes may have committed different entries at one index.
-            rows.append(
-                row if node.is_up else _last_known(row, log.part.term, committed if len(generations) == 1 else {})
-            )
+            rows.append(row if node.is_up else _last_known(row, log.part.term, committed))
             if replaced:
                 first_replaced.append(min(replaced))
         # An uncommitted entry of an earlier term may still be replaced.
