@@ -141,6 +141,19 @@ def test_fault_and_its_end_bring_no_false_advice(tab: Tab, cluster: Cluster, rol
     assert undo == "resume" or any(f"{node} is starting." in each for each in seen)
 
 
+@pytest.mark.parametrize("width", [390, 1366])
+def test_header_has_room_for_a_failover_of_the_job(tab: Tab, cluster: Cluster, width: int) -> None:
+    """Otherwise the buttons below it would move."""
+    tab.look(width, 844, still=True)
+    tab.run("""window.heights = new Set(); new ResizeObserver(([{target}]) => heights.add(target.offsetHeight))
+        .observe(document.getElementById('verdict'))""")
+    leader = cluster.leader()
+    cluster.control_line("kill", leader)
+    tab.until("#text", f"was {leader}")
+    await_well(tab)
+    assert len(heights := tab.run("[...heights]")) == 1, heights
+
+
 def test_loss_and_return_of_the_quorum_bring_no_false_advice(tab: Tab, cluster: Cluster) -> None:
     followers = sorted({"n1", "n2", "n3"} - {cluster.await_leader(3).node})
     tab.run(RECORD)

@@ -1,6 +1,7 @@
 """What the monitor and the page say of a node while it stops, starts or resumes, and of its log while it is down."""
 
 import json
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -11,7 +12,7 @@ from zraft.admin.observe.process_changes import RESUMING_MS
 from zraft.config import Config
 from zraft.config.schema import Node
 from zraft.gateway.ui.scene import Picture, paragraph
-from zraft.monitor.feed import Arrival
+from zraft.monitor.feed import PAST_MS, Arrival, LiveFeed
 from zraft.monitor.feed_events import LOGS, OWN_KIND_OF, GoneEvent, LogPart
 from zraft.wire.events import Event
 from zraft.wire.generations import Generation, Side
@@ -100,7 +101,7 @@ def test_job_that_has_just_started_after_a_long_wait_is_not_red(ago_ms: int, is_
     assert watched.advice.startswith("The job is not ready on n1" if is_bad else "The job is starting on n1.")
 
 
-@pytest.mark.parametrize(("acknowledged", "note"), [(42, ""), (30, "12 behind")])
+@pytest.mark.parametrize(("acknowledged", "note"), [(42, ""), (30, "12 behind"), (45, "")])
 def test_log_of_a_stopped_node_has_what_it_has_acknowledged(acknowledged: int, note: str) -> None:
     watched = Watched()
     watched.log("n2", 2, committed=2)
@@ -109,8 +110,8 @@ def test_log_of_a_stopped_node_has_what_it_has_acknowledged(acknowledged: int, n
     watched.status("n1", 42, replicated={"n2": 0})  # As after an election.
     watched.log("n1", 42, committed=42)
     grid = watched.picture.logs(watched.now, watched.now)
-    assert (grid.note(grid.rows[1]), max(grid.rows[1].boxes)) == (note, acknowledged)
-    assert watched.part("nodes")[1]["last_index"] == acknowledged
+    assert (grid.note(grid.rows[1]), max(grid.rows[1].boxes)) == (note, min(acknowledged, 42))
+    assert watched.part("nodes")[1]["last_index"] == min(acknowledged, 42), "only committed entries are certain"
 
 
 def test_log_of_a_stopped_node_lacks_what_a_later_term_may_have_replaced() -> None:
@@ -129,6 +130,14 @@ def test_log_of_a_stopped_node_takes_nothing_from_another_generation() -> None:
     watched.log("n1", 42, committed=42)
     row = watched.picture.logs(watched.now, watched.now).rows[1]
     assert (row.boxes, row.last_index) == ({}, 2)
+
+
+def test_supervisors_newest_event_of_a_node_counts_however_old_it_is() -> None:
+    recorded = [
+        Event(1, "zraft", node, "", at, at, 0, None, "process", {}) for at, node in enumerate(["n1", "n2", "n1"])
+    ]
+    feed = SimpleNamespace(_processes=SimpleNamespace(new=lambda: recorded))
+    assert LiveFeed._process_events(feed, 2 * PAST_MS) == recorded[1:]
 
 
 def test_command_ends_its_line_without_a_full_stop() -> None:
