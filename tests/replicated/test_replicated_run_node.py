@@ -23,7 +23,7 @@ from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 pytestmark = pytest.mark.processes
 
 PROGRAM = """
-import os, signal, sys
+import os, select, signal, sys
 import zraft
 
 class Counter(zraft.Replicated):
@@ -41,7 +41,8 @@ STAYS = """
     with zraft.run_node(CONFIG, "n1") as node, zraft.Client(node.config, timeout_s=30) as client:
         try:
             print(node.pid, flush=True)
-            sys.stdin.read()
+            while not select.select([sys.stdin], [], [], 0.1)[0]:  # A read would miss a signal that came just before it.
+                pass
         except KeyboardInterrupt:
             print(client.kv.put("served", b"after Ctrl-C"), flush=True)
 """
