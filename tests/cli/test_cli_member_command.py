@@ -2,6 +2,7 @@
 
 import io
 import json
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -120,14 +121,11 @@ def test_replace_of_an_unknown_member_is_refused(shell: Shell) -> None:
 
 def test_member_list_shows_all_members(shell: Shell) -> None:
     assert shell.run("list").splitlines() == [
-        "NODE  ROLE     LEADER  LOG  ANSWERS  PEER",
+        "NODE  ROLE     LEADER  LOG  ANSWERS  PEER               NOTE",
         "n1    voter    yes     7/7  yes      tcp://127.0.0.1:1",
-        "n2    voter    no      0/7  no       -",
-        "n4    learner  no      5/7  yes      tcp://127.0.0.1:1",
-        "n5    learner  no      7/7  yes      tcp://127.0.0.1:1",
-        "n2: has lost its data: zraft member replace n2",
-        "n4: replaces n2",
-        "n5: to promote: zraft member promote n5",
+        "n2    voter    no      0/7  no       -                  has lost its data: zraft member replace n2",
+        "n4    learner  no      5/7  yes      tcp://127.0.0.1:1  replaces n2",
+        "n5    learner  no      7/7  yes      tcp://127.0.0.1:1  to promote: zraft member promote n5",
         "a membership change is in progress",
     ]
     assert shell.asked == [MembersRequest(0)]
@@ -154,6 +152,8 @@ def drained_on(host: str | None, peer: str) -> Reply:
 def test_table_fits_the_width_and_cuts_nothing(shell, monkeypatch, *, columns, host, peer, last_headers, hidden):
     monkeypatch.setenv("COLUMNS", str(columns))
     shell.answer = drained_on(host, peer)
+    assert shell.run("list").splitlines()[0].endswith("NOTE") and not shell.said, "a script gets all columns"
+    monkeypatch.setattr("zraft.cli.member.sys", SimpleNamespace(stdout=SimpleNamespace(isatty=lambda: True)))
     text = shell.run("list")
     lines = text.splitlines()
     assert max(map(len, lines)) <= columns

@@ -78,8 +78,12 @@ def list_members(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json
         print_note("not confirmed: there is no leader; this is what the other nodes know")
     else:
         ask_all(config)  # Asking all nodes reveals a split brain, two leaders unknown to each other; `main` then warns.
-    show(known, as_json=as_json)
-    if not as_json and (hidden := [each for each in left_out(known) if each != "NOTE"]):
+    if as_json:
+        show(known, as_json=True)
+        return
+    omitted = left_out(known) if sys.stdout.isatty() else []
+    print_members(known, omitted)
+    if hidden := [each for each in omitted if each != "NOTE"]:
         print_note(f"no room for {' and '.join(hidden)}; widen the terminal, or add --json")
 
 
@@ -374,7 +378,7 @@ def show(known: Members, *, as_json: bool) -> None:
     if as_json:
         print(ascii_json(msgspec.json.format(msgspec.json.encode(as_keys(known)), indent=2)))
         return
-    print_members(known)
+    print_members(known, left_out(known))
 
 
 def as_keys(known: Members) -> dict[str, Any]:

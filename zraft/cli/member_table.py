@@ -1,7 +1,8 @@
 """The table of members that the ``zraft member`` commands print.
 
 It fits the terminal, or 80 columns in a pipe. Names and addresses are never cut, since users copy them. Instead, the
-notes move below the table, and then whole columns are left out.
+notes move below the table, and then whole columns are left out. Only ``member list`` prints all columns into a pipe,
+since scripts read them.
 """
 
 import os
@@ -19,9 +20,8 @@ _OMISSIONS = ((), ("NOTE",), ("PEER", "NOTE"), ("HOST", "NOTE"), ("PEER", "HOST"
 """The columns to leave out. The first choice with which the table fits is taken, or else the last."""
 
 
-def print_members(known: Members) -> None:
-    """Print the table, and below it the notes for which it has no room."""
-    omitted = left_out(known)
+def print_members(known: Members, omitted: Collection[str]) -> None:
+    """Print the table without some columns. Notes that are omitted there come below it."""
     print("\n".join(_table(known, omitted, colour=wants_colour(sys.stdout.fileno(), os.environ))))
     if "NOTE" in omitted:
         for member in known.members:
