@@ -153,12 +153,17 @@ def run_until_line(work, number):
             raise TimeLimitError
         return trace
 
+    def isolated():
+        # A tracer that raises can leave an exception as the handled one. A generator keeps that to itself.
+        with suppress(TimeLimitError):
+            work()
+        yield
+
     before = sys.gettrace()
     gc.disable()
     sys.settrace(trace)
     try:
-        with suppress(TimeLimitError):
-            work()
+        list(isolated())
     finally:
         sys.settrace(before)
         gc.enable()
@@ -198,6 +203,7 @@ def test_exception_at_any_line_leaves_nothing_held(cluster, connect, kind, step)
     finally:
         gc.unfreeze()
     assert number > 300
+    assert sys.exception() is None, "each later exception of this thread would have that one as its context"
 
 
 @pytest.mark.parametrize("kind", ALL_KINDS)

@@ -375,6 +375,9 @@ def test_planned_stop_keeps_the_lock_for_a_running_job_and_causes_no_misfire(new
     first.add_job(work, args=["slow"], jobstore="memory")
     assert began.wait(PATIENCE_S)
     if stop == "shutdown":
+        eventually(
+            "APScheduler has removed the job, which fails after a shutdown", lambda: not first.get_jobs("memory")
+        )
         threading.Thread(target=first.shutdown).start()
         eventually("it starts no more jobs", lambda: not first.running)
     else:
