@@ -108,3 +108,11 @@ def test_job_has_the_variables_of_the_shell_that_started_the_cluster(cluster):
     said = cluster.run("job", "set", "--wait", "--watch", "0", "--", "sh", "-c", line, COLOUR="second")
     assert runs(cluster) == ["first"] and "variables are not saved" in said.stderr
     assert said.stdout.splitlines() == [f"Job: sh -c '{line}'", "Applied on n1.", "running on n1"]
+
+
+def test_failed_follower_hook_is_noted_and_a_daemon_is_not(cluster):
+    cluster.up(nodes=3)
+    done = cluster.run("job", "set", "--wait", "--leader-script", "sleep 600 &", "--follower-script", "true")
+    assert len((done.stdout + done.stderr).splitlines()) == 4
+    done = cluster.run("job", "set", "--wait", "--watch", "3", "--follower-script", '[ "$ZRAFT_PREV_ROLE" = leader ]')
+    assert "the follower hook failed on" in done.stderr and "does not inherit" in done.stderr
