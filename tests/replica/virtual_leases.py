@@ -7,8 +7,8 @@ from zraft.raft.types import Term
 from zraft.wire.script_lease import ScriptLease
 
 YIELD_AFTER_MS = 1_000
-HANDOVER_MS = YIELD_AFTER_MS + 10 + 2 * (10 + 500)
-"""The follower hook's timeout, and a grace period with its margin for each of the two hooks."""
+HANDOVER_MS = YIELD_AFTER_MS + 10 + 10 + 2 * 500
+"""The grace period, the follower hook's timeout, and a margin for each of the two hooks."""
 STRETCHED_MS = HANDOVER_MS * 1.1 / 0.9
 AT_ONCE_MS = 40
 """Time for some messages and syncs."""
