@@ -65,10 +65,11 @@ def test_help_prints_the_documented_configuration(capsys: pytest.CaptureFixture[
     )
 
 
-def test_help_begins_with_three_examples(capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_begins_with_examples(capsys: pytest.CaptureFixture[str]) -> None:
     commands.run(["--help"])
     head, _, rest = capsys.readouterr().out.partition("Options:")
-    assert [line.split()[1] for line in head.splitlines() if line.startswith("    zraft ")] == ["cluster", "kv", "help"]
+    examples = [line.split()[1] for line in head.splitlines() if line.startswith("    zraft ")]
+    assert examples == ["cluster", "monitor", "job", "help"]
     assert "Exit codes: 0 done" in rest
 
 

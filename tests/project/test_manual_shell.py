@@ -21,6 +21,7 @@ from zraft.config.schema import Hooks
 PROVEN = (
     "zraft cluster up --nodes 5",
     "scripts/test",
+    "zraft job remove && zraft job set",
     "# job.sh",
     "zraft leader --watch",
     "--detach --machine jobs:Jobs",
