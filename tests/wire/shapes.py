@@ -49,13 +49,14 @@ def _of(info: inspect.Type) -> st.SearchStrategy[Any]:  # noqa: PLR0911 - one li
         case inspect.DictType():
             return st.dictionaries(_of(info.key_type), _of(info.value_type), max_size=3)
         case inspect.VarTupleType():
-            return st.lists(_of(info.item_type), min_size=info.min_length or 0, max_size=4).map(tuple)
+            most = min(4, info.max_length or 4)
+            return st.lists(_of(info.item_type), min_size=info.min_length or 0, max_size=most).map(tuple)
         case inspect.TupleType():
             return st.tuples(*map(_of, info.item_types))
         case inspect.UnionType():
             return st.one_of(*map(_of, info.types))
         case inspect.NamedTupleType() | inspect.StructType():
-            return st.builds(info.cls, *(_of(field.type) for field in info.fields))
+            return st.builds(info.cls, **{field.name: _of(field.type) for field in info.fields})
     raise AssertionError(f"no strategy for {info}")
 
 
