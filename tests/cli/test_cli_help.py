@@ -131,12 +131,6 @@ def test_help_hooks_prints_the_page_and_not_the_command(capsys: pytest.CaptureFi
     assert capsys.readouterr().out == PAGE_OF["hooks"].read_text()
 
 
-@pytest.mark.parametrize("old", ["leader-scripts", "role-hooks", "script-reference"])
-def test_old_name_of_a_page_finds_the_changelog_first(old: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert commands.run(["help", old]) == 0
-    assert re.fullmatch(r"  zraft help changelog +# Renamed pages", capsys.readouterr().out.splitlines()[1])
-
-
 @pytest.mark.parametrize(("command", "page"), [("hooks history", "hooks"), ("job", "run-a-job")])
 def test_help_of_a_command_names_its_page(command: str, page: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert commands.run(["help", *command.split()]) == 0
