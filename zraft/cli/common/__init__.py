@@ -18,4 +18,5 @@ No command imports another command, so whatever two of them need belongs here. N
   `token_text` for join tokens, and `dropped_keys` for the client keys that must be renewed.
 * Files: `recording` writes and replays recordings of the monitor, and `units` has the parts of a systemd unit that
   depend on the job.
+* `unconverted`: parameters that need no pydantic, so that short commands start sooner.
 """
