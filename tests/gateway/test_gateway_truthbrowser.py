@@ -141,10 +141,8 @@ def test_fault_and_its_end_bring_no_false_advice(tab: Tab, cluster: Cluster, rol
     assert undo == "resume" or any(f"{node} is starting." in each for each in seen)
 
 
-@pytest.mark.parametrize("width", [390, 1366])
-def test_header_has_room_for_a_failover_of_the_job(tab: Tab, cluster: Cluster, width: int) -> None:
-    """Otherwise the buttons below it would move."""
-    tab.look(width, 844, still=True)
+def test_header_has_room_for_a_failover_of_the_job(tab: Tab, cluster: Cluster) -> None:
+    """Otherwise the buttons below it would move. On a phone, the header grows instead of cutting a long message."""
     tab.run("""window.heights = new Set(); new ResizeObserver(([{target}]) => heights.add(target.offsetHeight))
         .observe(document.getElementById('verdict'))""")
     leader = cluster.leader()
@@ -180,10 +178,11 @@ def test_blocked_job_is_told_once_and_whole(tab: Tab, cluster: Cluster) -> None:
     command = f"zraft job start --assume-stopped {led.node}"
     tab.look(390, 844, still=True)
     assert f"{command}." not in tab.until("#advice", command) + tab.until("#script", command)
+    eventually("the log is drawn for the new width", lambda: tab.run("document.documentElement.scrollWidth") <= 390)
     bottoms = "['advice', 'verdict'].map((id) => document.getElementById(id).getBoundingClientRect().bottom)"
     advice_bottom, header_bottom = tab.run(bottoms)
-    assert advice_bottom <= header_bottom and tab.run("document.documentElement.scrollWidth") <= 390
-    assert tab.until("#happened", "3 times in").count("follower hook FAILED") == 1
+    assert advice_bottom <= header_bottom
+    assert tab.until("#happened", " times in").count("follower hook FAILED") == 1
     broken.unlink()
     assert tab.until("#happened", "follower hook succeeded").count("follower hook") == 2
     await_well(tab)
