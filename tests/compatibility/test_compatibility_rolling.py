@@ -168,7 +168,9 @@ def test_pair_does_not_overlap_in_a_partition_between_releases(old_nodes: tuple[
             for node in rig.ids:
                 rig.start(node, **(old if node in old_nodes else {}))
             eventually("the verdict is OK", lambda: commands.run("status", "--strict", code=None).returncode == 0)
-            commands.run("leader", "--transfer", "n1")
+            # A leader hook that still runs would get the whole stop grace, since it ignores SIGTERM.
+            eventually("the job is ready", lambda: commands.run("job", "status", code=None).returncode == 0)
+            commands.run("leader", "--transfer", "n1", "--timeout", "60")
             eventually("the daemon runs on n1", lambda: holder.read_text() == "n1\n")
             (place / "n1.hangs").touch()
             cut_links(rig.config, links_between(rig.ids, [["n1"]]))
