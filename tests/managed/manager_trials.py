@@ -27,9 +27,12 @@ esac
 echo "$1" >> starts
 [ "$kind" = redis ] && exec redis-server --port 0 --unixsocket "$1.sock" --save "3600 1"
 [ "$kind" = broken-$1 ] && exit 1
-while :; do sleep 0.1; done
+while :; do sleep 0.1 9>&-; done
 """
-"""All processes of a copy hold a lock, so the next copy notices any of them. The file ``kind`` says how it behaves."""
+"""A copy and its workers hold a lock, so the next copy notices any of them. The file ``kind`` says how it behaves.
+
+The short sleep holds none, since supervisord's own restart of a killed copy does not wait for it.
+"""
 KEYS = 100
 SAVING_S = 12
 
@@ -112,7 +115,7 @@ class Trials:
     def _one_copy(self, site):
         (site.place / "overlaps").write_text("")
         yield
-        assert site.lines("overlaps") == []
+        assert not (overlaps := site.lines("overlaps")), f"a second copy has started on {overlaps}"
 
     def test_planned_move_lets_redis_save_all_keys(self, site):
         old = site.begin("redis")
