@@ -49,6 +49,7 @@ COMMAND = "python -m tests.promises.promises_witness"
 NODES = ("n1", "n2", "n3")
 VERDICT_S = 3.0
 """How long the verdict may lag: a cleanup counts as stuck only after its retry has failed too."""
+REFUSED = 2
 TIMEOUT = ("--timeout", "3")
 SETTINGS = {"ZRAFT_HOOKS_TIMEOUT_MS": "1500", "ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS": "400"}
 _NAME = 'copy=$ZRAFT_NODE.$(basename "$(pwd -P)").$1\n'
@@ -234,6 +235,9 @@ class Witness:
         """Run a command that stops or removes these nodes, and compare what it says with their copies."""
         done = self._zraft(*words)
         left = {copy.node for copy in self._copies() if copy.node in nodes}
+        if "remove" in words and done.returncode == REFUSED:  # A failed stop keeps its node in the cluster.
+            assert all(f"--assume-stopped {node}" in done.stderr for node in nodes), done.stderr
+            return done
         assert reported_as_up(done.stderr) == left, f"copies are left on {sorted(left)}, but zraft says: {done.stderr}"
         code = 1 if left and words[0] == "cluster" else 0
         assert done.returncode == code, f"the exit code must be {code}: {done.stderr}"
@@ -253,9 +257,9 @@ class Witness:
         return done
 
     def _replace(self, node: NodeId, *, as_member: bool) -> None:
-        if as_member:
-            self._end_nodes([node], "member", "remove", node, "--yes")
-        self._end_nodes([node], "cluster", "remove", node, "--yes")
+        for command in ("member", "cluster") if as_member else ("cluster",):
+            if self._end_nodes([node], command, "remove", node, "--yes").returncode == REFUSED:
+                return
         for copy in self._copies():
             if copy.node == node:
                 print(f"      its node is gone, so removed: {copy}")

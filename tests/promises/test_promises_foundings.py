@@ -47,7 +47,7 @@ def test_emptied_nodes_beside_a_survivor_start_no_second_job_and_repeat_no_token
     for name in nodes.keys() - {survivor}:
         nodes[name].kill()
         nodes[name].wait()
-        shutil.rmtree(settings.data_directory(name))
+        settings.data_directory(name).rename(path / f"lost-{name}")  # Its guard may still be writing there.
     nodes |= {name: here.node(name) for name in nodes.keys() - {survivor}}
     said = status_with(here, f"on {survivor}, zraft cluster recover")
     assert said.startswith("NO LEADER") and "member replace" not in said
