@@ -24,15 +24,14 @@ class Sound:
 @pytest.fixture
 def module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str, str], None]]:
     """Return a function that writes a module, which can be imported until the test ends."""
-    before = set(sys.modules)
     monkeypatch.syspath_prepend(tmp_path)
 
     def write(name: str, text: str) -> None:
         (tmp_path / f"{name}.py").write_text(text)
 
     yield write
-    for name in set(sys.modules) - before:
-        del sys.modules[name]
+    for file in tmp_path.glob("*.py"):
+        sys.modules.pop(file.stem, None)
 
 
 def configured(**machines: str) -> Config:

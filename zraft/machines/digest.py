@@ -49,7 +49,7 @@ class _Value(msgspec.Struct):
 
 def prepare_for_pickles() -> None:
     """Import what the digest of a pickle needs. The first one may come when the node cannot import any more."""
-    _ = genops
+    _ = genops, markobject
 
 
 def digest_of(snapshot: Iterable[bytes]) -> bytes:
