@@ -160,7 +160,7 @@ def test_too_many_subscriptions_replace_the_socket(ends: Ends, kind: str) -> Non
         return bool(honest.poll(10))
 
     eventually("the honest one hears again", hears_again, PATIENCE_S, pause_s=0)
-    assert station.transport._topics
+    station.until("its subscription is noted", lambda: station.transport._topics)
     if kind == "ipc":
         assert Path(station.me.events.removeprefix("ipc://")).is_socket()
 
