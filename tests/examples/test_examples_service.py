@@ -100,7 +100,6 @@ def test_exactly_one_machine_runs_primary() -> None:
         eventually("another is the primary", lambda: any(primary_at(node) for node in state() if node != second))
         running = ["running"] * 3
         eventually("the killed node is back", lambda: [row["state"] for row in clusters.status().values()] == running)
-        # If that node were slow to stop, the leader would lose its quorum, and run its follower hook in place of `stop`.
-        eventually("it has run its first hook", lambda: clusters.run("status", "--strict", code=None).returncode == 0)
+        clusters.leader()
         clusters.end()
         assert set(map(tuple, state().values())) == {()}, "all units are stopped with their nodes"

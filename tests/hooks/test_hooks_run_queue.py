@@ -89,6 +89,15 @@ def test_newer_order_waits_for_cleanup(guard: Guard, newer: str) -> None:
     assert guard.started == [1, 2]
 
 
+@pytest.mark.parametrize(("event", "started"), [("follower", [2, 3]), ("stop", [2, 3, 4])])
+def test_cleanup_of_the_guard_replaces_only_the_follower_hook(led: Guard, event: str, started: list[int]) -> None:
+    led.turn(2_000)
+    led.order(4, event, follows=2)
+    led.queue.stop(led.now_ms)
+    led.finish()
+    assert led.started == started
+
+
 def test_stop_does_not_wait_for_notification(guard: Guard) -> None:
     guard.order(1, "leader_changed")
     guard.queue.stop(0)

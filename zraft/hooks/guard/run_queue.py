@@ -239,7 +239,8 @@ class RunQueue:
 
     def take(self, order: RunOrder, now_ms: float) -> None:
         """Handle a `run` order. Call `start_next` before the next order, so that this one is not skipped for it."""
-        if self.leases.has_cleaned_up(order["follows"]):
+        # The guard runs only the follower hook by itself, and the stop hook may do more than that.
+        if order["event"] != "stop" and self.leases.has_cleaned_up(order["follows"]):
             self._skip(order, "done")
             return
         if self.leases.is_closed(order):
