@@ -1,5 +1,10 @@
 """The job and the follower hook of ``--managed``, with a stand-in for the manager and in virtual time."""
 
+import signal
+import subprocess
+import sys
+from functools import partial
+from math import inf
 from types import SimpleNamespace
 
 import pytest
@@ -65,7 +70,11 @@ class Manager:
         self._order("sweep")
 
     def watch(self, until_s):
-        return script.Run(self, lambda: self.now >= until_s).watch()
+        return script.Run(self, partial(self.is_told_to_stop, until_s)).watch()
+
+    def is_told_to_stop(self, at_s, within_s):
+        self._pass(min(within_s, at_s - self.now))
+        return self.now >= at_s
 
 
 @pytest.fixture
@@ -119,7 +128,7 @@ def test_known_processes_are_killed_although_the_manager_is_gone(manager, is_our
 
 def test_planned_stop_waits_for_what_the_main_process_has_left(manager):
     manager.timeline = {0: up(7), 0.5: DOWN._replace(has_leftovers=True), 1.5: DOWN}
-    script.Run(manager, lambda: True).stop()
+    script.Run(manager, lambda _: True).stop()
     assert manager.orders == ["stop", "stop"]
     assert manager.now >= 1.5
 
@@ -127,7 +136,7 @@ def test_planned_stop_waits_for_what_the_main_process_has_left(manager):
 def test_what_an_ended_service_has_left_gets_the_grace_period(manager, monkeypatch):
     monkeypatch.setenv("ZRAFT_NODE", "n1")
     monkeypatch.setenv("ZRAFT_GRACE_MS", "7000")
-    monkeypatch.setattr(script.signal, "signal", lambda *_: None)
+    monkeypatch.setattr(script, "catch_stop_signal", lambda: partial(manager.is_told_to_stop, inf))
     manager.timeline = {0: up(7), 3: DOWN._replace(has_leftovers=True)}
     assert script.main(["run", "docker:web"]) == 1
     assert manager.now == pytest.approx(10, abs=0.3)
@@ -138,15 +147,37 @@ def test_planned_stop_outlasts_a_manager_that_is_away(manager):
     manager.timeline = {0: up(7), 1: ManagerError("no answer"), 9: DOWN}
     manager.living = {7}
     manager.errors = {"stop": ManagerError("no answer")}
-    script.Run(manager, lambda: True).stop()
+    script.Run(manager, lambda _: True).stop()
     assert manager.now >= 9
 
 
 def test_planned_stop_waits_for_the_manager_and_never_kills(manager):
     manager.timeline = {0: up(7), 1: State(Phase.CHANGING, 7), 90: DOWN}
-    script.Run(manager, lambda: True).stop()
+    script.Run(manager, lambda _: True).stop()
     assert 90 <= manager.now < 90.1
     assert set(manager.orders) == {"stop"}
+
+
+def test_quick_stop_is_noticed_at_once_and_a_slow_one_asks_rarely(manager):
+    manager.timeline = {0: up(7), 0.01: DOWN}
+    script.Run(manager, lambda _: True).stop()
+    assert manager.now < 0.02
+    manager.timeline = {0: up(7), 10: DOWN}
+    script.Run(manager, lambda _: True).stop()
+    assert manager.asked < 220
+
+
+def test_stop_signal_ends_the_wait_and_is_remembered():
+    program = """
+from zraft.managed.script import catch_stop_signal
+is_told_to_stop = catch_stop_signal()
+print(is_told_to_stop(0), flush=True)
+print(is_told_to_stop(3_600), is_told_to_stop(0))
+"""
+    with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout.readline() == "False\n"
+        process.send_signal(signal.SIGTERM)
+        assert process.stdout.readline() == "True True\n"
 
 
 def test_restart_is_cancelled_before_each_kill(manager):

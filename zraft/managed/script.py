@@ -8,6 +8,7 @@
 """
 
 import os
+import select
 import signal
 import sys
 import time
@@ -25,6 +26,8 @@ LOOK_S = 0.1
 """How often the main process is looked for, and how often the manager is asked while the service changes."""
 ASK_S = 2.0
 """How often the manager is asked while the main process lives."""
+FIRST_LOOK_S = 0.005
+"""The first pause after the request to stop. Pauses grow from there, since most services stop at once."""
 KILL_LOOK_S = 0.02
 KILL_AGAIN_S = 1.0
 """How long the manager's own cleanup after a kill may take, before its processes are killed too."""
@@ -42,9 +45,9 @@ def service_of(text: str, node: str) -> Service:
 
 
 class Run:
-    """One run of the job. `is_told_to_stop` returns whether the stop signal has come."""
+    """One run of the job. `is_told_to_stop` waits some seconds for the stop signal, and returns whether it has come."""
 
-    def __init__(self, service: Service, is_told_to_stop: Callable[[], bool]) -> None:
+    def __init__(self, service: Service, is_told_to_stop: Callable[[float], bool]) -> None:
         self._service = service
         self._is_told_to_stop = is_told_to_stop
         self._pid = 0
@@ -58,7 +61,8 @@ class Run:
         self._service.start()
         asked_at = -inf
         is_up = False
-        while not self._is_told_to_stop():
+        pause_s = 0.0
+        while not self._is_told_to_stop(pause_s):
             if not is_up or time.monotonic() >= asked_at + ASK_S or (self._pid and not _is_alive(self._pid)):
                 asked_at = time.monotonic()
                 state = self._ask()
@@ -67,7 +71,7 @@ class Run:
                     return f"has ended ({state.result})"
                 if self._has_restarted_too_often(state):
                     return f"was restarted {RESTARTS_MAX} times within a minute"
-            time.sleep(LOOK_S)
+            pause_s = LOOK_S
         return ""
 
     def stop(self, within_s: float = inf) -> None:
@@ -75,6 +79,7 @@ class Run:
         until = time.monotonic() + within_s
         asked_at = -inf
         phase = None
+        pause_s = FIRST_LOOK_S
         while (state := self._ask()).is_present and time.monotonic() < until:
             # The request is repeated, since it misses a service that the manager is just about to restart.
             if time.monotonic() >= asked_at + ASK_S or (state.has_leftovers and phase is not Phase.DOWN):
@@ -84,7 +89,8 @@ class Run:
                 except ManagerError as error:  # An exit would get the service killed, and the manager may return.
                     self._complain(error)
             else:
-                time.sleep(LOOK_S / 2)
+                time.sleep(pause_s)
+                pause_s = min(2 * pause_s, LOOK_S / 2)
             phase = state.phase
 
     def _ask(self) -> State:
@@ -157,10 +163,15 @@ def has_had_job(variables: Mapping[str, str]) -> bool:
     return variables.get("ZRAFT_PREV_ROLE") == "leader" or variables.get("ZRAFT_REASON") == "recovery"
 
 
+def catch_stop_signal() -> Callable[[float], bool]:
+    """Return the `is_told_to_stop` of a `Run`. The signal ends its wait at once, which it would not do to a sleep."""
+    reader, writer = os.pipe()
+    signal.signal(signal.SIGTERM, lambda *_: os.write(writer, b"\0"))
+    return lambda within_s: bool(select.select([reader], [], [], within_s)[0])
+
+
 def _run(service: Service, text: str) -> int:
-    signals: list[int] = []
-    signal.signal(signal.SIGTERM, lambda number, _: signals.append(number))
-    run = Run(service, lambda: bool(signals))
+    run = Run(service, catch_stop_signal())
     if failure := run.watch():
         _say(f"{text} {failure}")
         run.stop(within_s=int(os.environ["ZRAFT_GRACE_MS"]) / 1_000)  # What is left gets the grace period.
