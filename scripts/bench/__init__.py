@@ -2,7 +2,7 @@
 
 The tables of ``zraft help speed`` come from these commands. Each script's docstring has its method::
 
-    scripts/bench/failover.py etcd --runs 3
+    scripts/bench/failover.py etcd
     scripts/bench/failover.py supervisord --runs 3
     scripts/bench/failover.py jobs --runs 3
     scripts/bench/failover.py power-off --runs 3
@@ -13,7 +13,7 @@ The tables of ``zraft help speed`` come from these commands. Each script's docst
     scripts/bench/bench.py --against etcd --failovers 0 --rounds 3 --seconds 1 put:1 get:1 put:64 get:64
     scripts/bench/bench_class.py --rounds 5 --seconds 3
 
-Further figures come from tests, here on two cores of an AMD EPYC:
+Further figures come from tests, here on Python 3.11 and two cores of an AMD EPYC:
 
 * ``scripts/soak -k heaviest``: beside the heaviest requests, heartbeats wait 100 to 250 ms.
 * ``scripts/soak -k hosts_slow``: at 1 Mbit/s and 200 ms, a value of 1 MiB takes 10 s to put, 19 s to replicate, and
