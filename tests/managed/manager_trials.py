@@ -63,7 +63,7 @@ class Site(ABC):
         return (self.place / name).read_text().split()
 
     def job(self) -> dict:
-        return json.loads(self.run("zraft job status --json || true"))
+        return json.loads(self.run("zraft job status --json 2> /dev/null || true"))
 
     def settled(self, after_starts: int = 0) -> str:
         """Wait until there is a further start, which zraft and the manager know; return the node that has the service."""
