@@ -3,12 +3,14 @@
 import signal
 import subprocess
 import sys
+import time
 from functools import partial
 from math import inf
 from types import SimpleNamespace
 
 import pytest
 
+from zraft.job.script_env import SHIM_DIRECTORY
 from zraft.managed import script
 from zraft.managed.command_line import split
 from zraft.managed.service import ManagerError, Phase, State
@@ -178,6 +180,22 @@ print(is_told_to_stop(3_600), is_told_to_stop(0))
         assert process.stdout.readline() == "False\n"
         process.send_signal(signal.SIGTERM)
         assert process.stdout.readline() == "True True\n"
+
+
+def test_wait_for_the_stop_signal_lasts_without_one(monkeypatch):
+    monkeypatch.setattr(script.signal, "signal", lambda *_: None)
+    began = time.monotonic()
+    assert not script.catch_stop_signal()(0.05)
+    assert time.monotonic() - began >= 0.05
+
+
+@pytest.mark.parametrize("action", ["check", "run"])
+def test_program_fails_with_the_reason(tmp_path, action):
+    environment = {"_ZRAFT_PYTHON": sys.executable, "ZRAFT_NODE": "n1", "DOCKER_HOST": f"unix://{tmp_path}/gone"}
+    command = ["/bin/sh", f"{SHIM_DIRECTORY}/zraft-managed", action, "docker:web", "n1"]
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert result.returncode == 1
+    assert result.stderr.startswith("Docker does not answer")
 
 
 def test_restart_is_cancelled_before_each_kill(manager):
