@@ -18,7 +18,7 @@ Managed = Annotated[
     typer.Option(
         metavar="MANAGER:NAME",
         help="Run a service of systemd, docker or supervisord as the job, such as systemd:nginx.service. After a fault,"
-        " it is killed once --grace is over. $ZRAFT_NODE in the name is replaced; none removes it.",
+        " it has --grace at most to stop. $ZRAFT_NODE in the name is replaced; none removes it.",
     ),
 ]
 LeaderScript = Annotated[

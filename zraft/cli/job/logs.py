@@ -52,7 +52,7 @@ def logs(
     With --follow, the command follows the job from node to node.
 
     Each node has about its last 1,000 lines, also after a restart. For older lines, run zraft cluster logs --scripts
-    on the node's host.
+    on the node's host. The output of a managed service is in its manager's log.
 
     --json prints one array; with -f, one object per line. Exit code 3: no node is reachable; -f waits for them.
     """
