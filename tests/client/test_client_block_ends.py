@@ -188,9 +188,9 @@ def empty_block(guard):
 @pytest.mark.parametrize("kind", KINDS)
 def test_exception_at_any_line_leaves_nothing_held(cluster, connect, kind, step):
     """A task that times out leaves its lock behind in ionelmc/python-redis-lock#73."""
-    gc.freeze()  # So that each of the many collections is quick.
     try:
         for number in itertools.count(1, step):
+            gc.freeze()  # So that a collection does not scan the clients of all earlier rounds.
             client = connect()
             guard = KINDS[kind](client, wait_s=PATIENCE_S)
             empty_block(guard)
