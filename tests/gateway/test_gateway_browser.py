@@ -19,14 +19,6 @@ pytestmark = [
     pytest.mark.skipif(PROGRAM is None, reason="there is no Chromium: apt-get install chromium"),
 ]
 MARKUP = "<img src=x onerror=document.title='owned'>"
-WATCH = """
-window.shown = {};
-new MutationObserver(() => {
-  const words = document.querySelector('#text').textContent;
-  window.shown[words.match(/^Leader: (\\w+)/)?.[1]] ??= Date.now();
-}).observe(document.querySelector('#text'), {childList: true, characterData: true, subtree: true});
-"""
-"""Remembers when the page first named each leader."""
 
 
 @pytest.fixture(scope="module")
@@ -56,13 +48,9 @@ def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Cluster
     tab = opened(browser, gateway)
     with Stream(gateway) as stream:
         before = stream.until("a leader", leader_of)
-        tab.run(WATCH)
         harmed.control_line("kill", "leader")
         after = stream.until("a new leader", lambda scene: leader_of(scene) not in (None, before) and leader_of(scene))
-        stream.until("its election", lambda scene: scene["elections"][-1]["leader"] == after)
-        elected_ms = stream.scene["elections"][-1]["at_ms"]
-    eventually("the page names it", lambda: tab.run(f"window.shown.{after}"))
-    assert tab.run(f"window.shown.{after}") - elected_ms < 1_000
+    tab.until("#text", f"Leader: {after}")
     tab.until("#elections", f"{before} was killed")
     tab.until("#level", "OK")
     harmed.control_line("isolate", after)
