@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from functools import partial
 from random import Random
 
@@ -10,6 +11,7 @@ import pytest
 
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
+from zraft.errors import InvalidRequest
 
 pytestmark = pytest.mark.processes
 SLOTS = 3
@@ -35,8 +37,11 @@ class InTask:
     async def serve(self):
         while True:
             call, outcome = await self.calls.get()
-            result = call()
-            outcome.set_result(await result if inspect.iscoroutine(result) else result)
+            try:
+                result = call()
+                outcome.set_result(await result if inspect.iscoroutine(result) else result)
+            except InvalidRequest as error:
+                outcome.set_exception(error)
 
     async def do(self, call):
         self.calls.put_nowait((call, outcome := asyncio.get_running_loop().create_future()))
@@ -52,7 +57,7 @@ def in_another_task(call, *arguments):
 class Model:
     def __init__(self, random, observer):
         self.random, self.observer = random, observer
-        self.slots, self.acquirers = [], set()
+        self.slots, self.has_got_slot = [], {}  # By actor, for its last acquire.
         self.blocks, self.done = [], set()
         self.queue, self.jobs, self.working = [], [], set()
         self.most_working = 0
@@ -60,15 +65,18 @@ class Model:
     async def acquire(self, actor):
         free = sorted({*range(SLOTS)} - {number for _, number in self.slots})
         assert await actor.do(partial(in_another_task, actor.semaphore.acquire, False)) == bool(free)
-        self.acquirers.add(actor)
+        self.has_got_slot[actor] = bool(free)
         if free:
             assert await actor.do(lambda: actor.semaphore.slot) == free[0]
             self.slots.append((actor, free[0]))
 
     async def release(self, actor):
-        await actor.do(partial(in_another_task, actor.semaphore.release))
         same = [each for each in self.slots if each[0].semaphore is actor.semaphore]
-        if meant := [each for each in same if each[0] is actor or actor not in self.acquirers]:
+        meant = [each for each in same if each[0] is actor or actor not in self.has_got_slot]
+        is_refused = same and not meant and self.has_got_slot[actor]
+        with pytest.raises(InvalidRequest, match="freed nothing") if is_refused else nullcontext():
+            await actor.do(partial(in_another_task, actor.semaphore.release))
+        if meant:
             self.slots.remove(meant[-1])
         assert [each.slot for each in self.observer.locks("s")] == [number for _, number in self.slots]
 
