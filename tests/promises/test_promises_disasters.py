@@ -19,7 +19,7 @@ from tests.support.ports import free_ports_in_a_row
 from tests.support.sandbox import ROOT, ZRAFT
 from zraft import Client, config
 from zraft.client.transport.status import ask_statuses
-from zraft.errors import Unavailable
+from zraft.errors import OutcomeUnknown, Unavailable
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S)]
 RETURNS = size(2, 20)
@@ -163,6 +163,12 @@ def fetched(url: str) -> str:
     return ""
 
 
+def is_refused_as_older(call) -> bool:
+    """Make a call that must fail. On a busy host, the refusal may not come within the timeout."""
+    error = pytest.raises((Unavailable, OutcomeUnknown), call).value
+    return isinstance(error, Unavailable) and "older generation" in str(error)
+
+
 def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host) -> None:
     hosts = Hosts(here)
     hosts.recover_c()
@@ -176,10 +182,7 @@ def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host
             lambda: client.kv.get("greeting", stale=True),
             client.members.list,
         ):
-            # On a busy host, the old side may not answer within the timeout. No try may succeed.
-            eventually(
-                "the reason", lambda call=call: "older generation" in str(pytest.raises(Unavailable, call).value)
-            )
+            eventually("the reason", lambda call=call: is_refused_as_older(call))
         assert hosts["a"].zraft("kv", "get", "greeting") == "old side"
         hosts.start("c")
         hosts.until("abc", "the sides meet", lambda seen: seen.leader and seen.rivals)
