@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -12,6 +11,7 @@ import pytest
 
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.cluster_rig import Cluster
+from tests.support.directories import remove_at_once
 from tests.support.executables import write_script
 
 pytestmark = pytest.mark.processes
@@ -257,7 +257,7 @@ def test_cluster_stops_when_its_directory_is_removed(clusters: Cluster):
     clusters.ready("--nodes", "3", "--leader-script", endless)
     eventually("the script runs", lambda: any("hook leader" in line and "started" in line for line in clusters.lines))
     clusters.remember()
-    shutil.rmtree(clusters.directory)
+    remove_at_once(clusters.directory)
     clusters.printed(f"{clusters.directory}/supervisor.lock was removed while in use")
     assert clusters.foreground is not None
     assert clusters.foreground.wait(PATIENCE_S) == 5
@@ -273,7 +273,7 @@ def test_nodes_whose_data_is_deleted_stop_and_stay_down(clusters: Cluster):
     leader = clusters.leader()
     lost = [leader, next(node for node in clusters.status() if node != leader)]
     for node in lost:
-        shutil.rmtree(clusters.directory / "data" / node)
+        remove_at_once(clusters.directory / "data" / node)
     eventually("both have failed", lambda: all(clusters.status()[node]["state"] == "failed" for node in lost))
     clusters.run("kv", "put", "order", "2", "--timeout", "1", code=3)
     assert not any((clusters.directory / "data" / node).exists() for node in lost)
@@ -283,7 +283,7 @@ def test_node_whose_data_is_deleted_can_be_replaced(clusters: Cluster):
     clusters.up(nodes=3)
     clusters.run("kv", "put", "order", "1")
     clusters.run("verify")
-    shutil.rmtree(clusters.directory / "data" / "n1")
+    remove_at_once(clusters.directory / "data" / "n1")
     eventually("it has failed", lambda: clusters.status()["n1"]["state"] == "failed")
     clusters.run("member", "replace", "n1", "--timeout", "30")
     eventually("all is well", lambda: clusters.run("status", "--strict", code=None).returncode == 0)

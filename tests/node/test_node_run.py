@@ -5,7 +5,6 @@ import os
 import pwd
 import re
 import resource
-import shutil
 import signal
 import subprocess
 import time
@@ -18,6 +17,7 @@ import zmq
 
 from tests.node.node_rig import NodeProcess, NodeRig
 from tests.support.awaiting import alive, eventually
+from tests.support.directories import remove_at_once
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT, children
 from zraft.machines.kv.commands import Get, Put, decode_entry, encode
@@ -309,7 +309,7 @@ def test_exit_code_tells_whether_the_follower_hook_has_stopped_the_job(rig: Make
 def test_node_stops_when_its_data_directory_is_removed(rig: Make) -> None:
     one = rig(nodes=1)
     one.up()
-    shutil.rmtree(one.place / "data" / "n1")
+    remove_at_once(one.place / "data" / "n1")
     assert one.nodes["n1"].ended() == 5
     said = one.nodes["n1"].said()  # The guard may still have been starting, and then has its own say before.
     assert f"{one.place}/data/n1 was removed while in use" in said[-1]
