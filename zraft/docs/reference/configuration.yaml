@@ -222,7 +222,8 @@ hooks:
   # Default: null
   # Also: ZRAFT_SCRIPT_FOLLOWER_PATH.
   follower: {run: ../scripts/follower.sh, inherit_env: true}
-  # Runs when a node is stopped, instead of the follower hook. That hook's on_failure says whether it blocks.
+  # Runs when a node is stopped, instead of the follower hook; both run if the leader loses its quorum meanwhile. The
+  # follower hook's on_failure says whether it blocks.
   stop: null
   # Runs when a node becomes a candidate; it may lose the election.
   candidate: null
