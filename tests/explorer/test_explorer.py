@@ -23,14 +23,6 @@ def test_scripts_do_not_overlap_in_three_terms_without_faults(mode: Mode) -> Non
     assert (result.trace, result.serving) == ([], {1, 2, 3})
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("bounds", SHORT, ids=lambda bounds: "-".join(map(str, bounds[:-1])))
-def test_scripts_do_not_overlap_in_the_short_form(bounds: Bounds) -> None:
-    result = explore(bounds)
-    assert not result.trace, "\n".join(result.trace)
-    assert result.serving == {*range(1, bounds.terms + 1)}
-
-
 @pytest.mark.parametrize("has_follower", [True, False])
 def test_no_lease_is_requested_while_the_script_of_a_pause_is_still_ending(has_follower: bool) -> None:
     """The long form found this overlap: the next leader got the notice of the unused new lease, and started at once."""
@@ -71,13 +63,6 @@ def test_leader_that_does_not_wait_gives_the_shortest_trace(monkeypatch: pytest.
     ]
 
 
-@pytest.mark.long
-def test_automatic_restart_in_a_pause_overlaps_with_nothing() -> None:
-    purpose = Situation.AUTOMATIC_RESTART, Situation.RESTART_OF_A_FOLLOWER
-    result = explore(Bounds(Mode.SERVICE, ticks=0, faults=2, terms=2, restarts=True, purpose=purpose))
-    assert (result.trace, result.serving) == ([], {1, 2})
-
-
 def test_no_script_runs_between_the_proof_of_a_stop_and_a_start() -> None:
     purpose = Situation.STOP_BY_NOTICE, Situation.STOP_WITHOUT_LEASE, Situation.START
     assert explore(Bounds(Mode.SERVICE, ticks=0, faults=0, terms=2, stops=2, purpose=purpose)).trace == []
@@ -115,16 +100,6 @@ def test_failure_that_does_not_block_gives_the_shortest_trace(monkeypatch: pytes
     assert explore(DAEMON._replace(faults=1)).trace[-1].endswith("but time ends its wait after a failure")
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("owner", "method", "event"), [(StopMemory, "save", "the node restarts"), (LastHolder, "relayed", "a third node")]
-)
-def test_failure_that_is_not_stored_or_not_passed_on_is_found(monkeypatch, owner, method, event) -> None:
-    monkeypatch.setattr(owner, method, lambda *arguments: None)
-    trace = explore(FAILED_STOP).trace
-    assert event in " ".join(trace) and trace[-1].endswith("but time ends its wait after a failure")
-
-
 def test_power_off_that_is_due_at_once_gives_the_shortest_trace(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(PowerOff, "_due_at", lambda self, lease, elected_at: elected_at)
     trace = explore(Bounds(Mode.ONESHOT, ticks=0, faults=0, terms=2, power_off="block")).trace
@@ -159,3 +134,29 @@ def test_restart_that_releases_the_lease_is_found(monkeypatch: pytest.MonkeyPatc
 
     monkeypatch.setattr(Host, "restart_script", restart_by_the_order_end)
     assert "the operator restarts the script" in " ".join(explore(Bounds(Mode.SERVICE, 0, faults=1, terms=2)).trace)
+
+
+# The long tests come last: the check of a planted bug has limited time, and must reach the quick ones.
+@pytest.mark.long
+@pytest.mark.parametrize("bounds", SHORT, ids=lambda bounds: "-".join(map(str, bounds[:-1])))
+def test_scripts_do_not_overlap_in_the_short_form(bounds: Bounds) -> None:
+    result = explore(bounds)
+    assert not result.trace, "\n".join(result.trace)
+    assert result.serving == {*range(1, bounds.terms + 1)}
+
+
+@pytest.mark.long
+def test_automatic_restart_in_a_pause_overlaps_with_nothing() -> None:
+    purpose = Situation.AUTOMATIC_RESTART, Situation.RESTART_OF_A_FOLLOWER
+    result = explore(Bounds(Mode.SERVICE, ticks=0, faults=2, terms=2, restarts=True, purpose=purpose))
+    assert (result.trace, result.serving) == ([], {1, 2})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("owner", "method", "event"), [(StopMemory, "save", "the node restarts"), (LastHolder, "relayed", "a third node")]
+)
+def test_failure_that_is_not_stored_or_not_passed_on_is_found(monkeypatch, owner, method, event) -> None:
+    monkeypatch.setattr(owner, method, lambda *arguments: None)
+    trace = explore(FAILED_STOP).trace
+    assert event in " ".join(trace) and trace[-1].endswith("but time ends its wait after a failure")
