@@ -216,16 +216,7 @@ CHECKS = {
         _failed_test,
     ),
     "paused-check": Check(_pytest("tests/replica/job/test_replica_pause.py"), _failed_test),
-    "settings": Check(
-        _pytest(
-            "tests/supervisor/test_supervisor_node_state.py",
-            "tests/monitor/test_monitor_timeline.py",
-            "tests/hooks/test_hooks_start_stop.py",
-            "tests/cluster/test_cluster_run_directory.py",
-            "tests/config/test_config_rewrites.py",
-        ),
-        _failed_test,
-    ),
+    "parking": Check(_pytest("tests/hooks/test_hooks_parking.py"), _failed_test),
     "generations": Check(
         _pytest("tests/replica/membership/test_replica_generations.py", "tests/replica/test_replica_commit_record.py"),
         _failed_test,
@@ -264,7 +255,6 @@ CHECKS = {
     "replica": Check(_pytest("tests/replica", "-m", "not thorough"), _failed_test),
     "storage": Check(_pytest("tests/storage"), _failed_test),
     "hooks": Check(_pytest("tests/hooks", "-m", "not alone"), _failed_test),
-    "simulated-service": Check(_pytest("tests/simulation/test_simulation_service.py"), _failed_test),
     "health": Check(_pytest("tests/hooks/test_hooks_health.py"), _failed_test),
     "registration": Check(_pytest("tests/replica/test_replica_registration.py"), _failed_test),
     "failed-start": Check(

@@ -59,6 +59,20 @@ def test_stop_is_proved_only_when_the_job_is_gone(setup, steps, is_proved):
     assert stops.is_stopped() and stops.is_promised() is is_proved
 
 
+@pytest.mark.parametrize(("setup", "is_proved"), [(ALONE, True), (PAIR, False)])
+def test_time_proves_the_stop_of_a_silent_holder_only_without_a_follower_hook(setup, is_proved):
+    trial = StopTrial(replace(draw(14), priorities=()), setup)
+    trial.simulation.run_for(3_000)
+    (holder,) = trial.context.checker.scripts.in_effect()
+    trial.ask(JobStopRequest(1, True))
+    assert trial.simulation.run_until(trial.context.stops.is_stopped, 3_000)
+    trial.cut(holder)
+    trial.simulation.run_for(30_000)
+    assert trial.context.stops.is_promised() is is_proved
+    trial.heal()
+    assert trial.simulation.run_until(trial.context.stops.is_promised, 10_000)
+
+
 def test_failed_cleanup_counts_on_a_holder_that_has_lost_the_record_of_its_run():
     assert not after(PAIR, "break stop reboot wait").stops.is_promised()
     assert after(PAIR, "break stop reboot repair wait").stops.is_promised()
