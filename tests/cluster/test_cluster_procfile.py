@@ -125,7 +125,7 @@ def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
     ]
     assert len({*once}) == len(once) >= 8, lines
     repeated = [line for line in lines if lines.count(line) > 1]
-    assert all("network healed" in line for line in repeated), "only the two heals can fall into the same second"
+    assert [line for line in repeated if "network healed" not in line] == [], "only two heals can share a second"
     assert not [text for text in texts if re.search("Job:|Leader hook:|job started", text)], "the user has given none"
     assert sum("cluster ready" in text for text in texts) == 1
     assert "started" in (clusters.place / ".data/log/n1.log").read_text()

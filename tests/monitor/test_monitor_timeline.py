@@ -148,6 +148,12 @@ def test_cut_network_is_one_line() -> None:
     ]
 
 
+def test_cut_whose_reports_end_a_second_after_the_last_cut_began_is_one_line() -> None:
+    first = [event(1_000, "n1", "fault", lost_to=["n2"]), event(1_500, "n1", "fault")]
+    second = [event(1_998, "n3", "fault", lost_to=["n1", "n2"]), event(2_002, "n2", "fault", lost_to=["n3"])]
+    assert lines(*first, *second) == ["-- network partitioned by fault injection: n1 n2 | n3"]
+
+
 def test_links_that_separate_no_node_are_named() -> None:
     cut = event(1_000, "n1", "fault", lost_to=["n3"], deaf_to=[])
     rest = [event(1_000 + at, f"n{at}", "fault", lost_to=[], deaf_to=[]) for at in (2, 3)]

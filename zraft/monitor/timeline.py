@@ -302,10 +302,10 @@ def _of_links(events: Iterable[Decoded]) -> Iterator[Happening]:
     """Yield the cuts that fault injection makes in the network.
 
     All nodes report each cut within a moment. So the reports within `QUICK_MS` are one line, with the time of the first
-    report and the text of the last.
+    report and the text of the last. A line that repeats the one before is left out.
     """
     lost: dict[NodeId, frozenset[NodeId]] = {}  # For each node, the nodes from which it is cut off.
-    last: Happening | None = None
+    lines: list[Happening] = []
     for event, body in events:
         match body:
             case MembershipEvent() if not body.outgoing:  # A change of the members is complete.
@@ -319,12 +319,12 @@ def _of_links(events: Iterable[Decoded]) -> Iterator[Happening]:
             case _:
                 continue
         fresh = Happening(event.wall_ms, CLUSTER, _cut_text(lost), is_bad=any(lost.values()))
-        if last is not None and event.wall_ms - last.at_ms >= QUICK_MS:
-            yield last
-            last = None
-        last = fresh if last is None else fresh._replace(at_ms=last.at_ms)
-    if last is not None:
-        yield last
+        if lines and event.wall_ms - lines[-1].at_ms < QUICK_MS:
+            lines[-1] = fresh._replace(at_ms=lines[-1].at_ms)
+        else:
+            lines.append(fresh)
+    for _, equal in groupby(lines, key=lambda line: line.text):
+        yield next(equal)
 
 
 def _cut_text(lost: Mapping[NodeId, frozenset[NodeId]]) -> str:
