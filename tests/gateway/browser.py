@@ -28,6 +28,10 @@ _START = 'exec "$0" "$@" 3<&{} 4>&{}'
 """Chromium reads commands from descriptor 3, and writes answers to 4."""
 
 
+class PageReplaced(Exception):
+    """The tab has gone to another page before the old one answered."""
+
+
 class Browser:
     """A running Chromium."""
 
@@ -56,6 +60,8 @@ class Browser:
         os.write(self._commands, json.dumps(command | ({"sessionId": session} if session else {})).encode() + b"\0")
         while (answer := self._next()).get("id") != self._count:
             self.events.append(answer)
+        if answer.get("error", {}).get("message") == "Inspected target navigated or closed":
+            raise PageReplaced(method)
         assert "error" not in answer, (method, answer)
         return answer["result"]
 
@@ -118,8 +124,16 @@ class Tab:
         return found["result"].get("value")
 
     def text(self, selector: str = "body") -> str:
-        """Return the text that a user sees there."""
-        return self.run(f"document.querySelector({json.dumps(selector)})?.innerText ?? ''")
+        """Return the text that a user sees there; on the new page, if one is just arriving."""
+        try:
+            return self.run(f"document.querySelector({json.dumps(selector)})?.innerText ?? ''")
+        except PageReplaced:
+            return self.text(selector)
+
+    def back(self) -> None:
+        """Press the browser's button Back. With ``history.back()``, a page can be gone before it answers."""
+        history = self.ask("Page.getNavigationHistory")
+        self.ask("Page.navigateToHistoryEntry", entryId=history["entries"][history["currentIndex"] - 1]["id"])
 
     def until(self, selector: str, words: str) -> str:
         """Wait until an element shows these words."""

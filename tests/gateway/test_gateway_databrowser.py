@@ -224,7 +224,7 @@ def test_back_returns_to_the_same_page_of_keys(browser: Browser, site: Site) -> 
         tab.run("addEventListener('unload', () => {})")  # The browser then does not keep the page in its memory.
         click(tab, "#keys a")
         tab.until("body > pre", "user 25")
-        tab.run("history.back()")
+        tab.back()
         tab.until("#range", "26 to 50 of")
         assert tab.run("document.getElementById('prefix').value") == "users/"
 
@@ -263,7 +263,7 @@ def test_back_returns_to_the_row_whose_value_was_opened(browser: Browser, site: 
         assert tab.run("scrollY") > 200
         click(tab, link)
         tab.until("body > pre", "user 19")
-        tab.run("history.back()")
+        tab.back()
         for selector, words in loaded:
             tab.until(selector, words)
         assert tab.run(top) == pytest.approx(before, abs=3)
