@@ -24,10 +24,10 @@ METHODS = {"get", "post", "delete", "put", "patch"}
 
 def application(**variables: str) -> FastAPI:
     made = ApiVariables(**variables)
-    app = FastAPI(docs_url=None)
+    app = FastAPI(docs=None)
     app.include_router(documentation.create_router(made))
     app.include_router(page.create_router(made.documentation_path))
-    outer = FastAPI(docs_url=None, openapi_url=None)
+    outer = FastAPI(openapi_url=None)
     outer.mount(made.root_path, app)
     return outer
 

@@ -39,8 +39,7 @@ def create_app(settings: Settings, backend: Backend, credentials: Credentials) -
         contact=variables.contact,
         version=__version__,
         openapi_url=variables.schema_path,
-        docs_url=None,  # FastAPI's page loads Swagger UI from another host.
-        redoc_url=None,
+        docs=None,  # FastAPI's pages load their scripts from another host.
         dependencies=[Depends(require_body_within_limits)],
     )
     app.state.backend = backend
