@@ -311,8 +311,8 @@ def test_node_stops_when_its_data_directory_is_removed(rig: Make) -> None:
     one.up()
     remove_at_once(one.place / "data" / "n1")
     assert one.nodes["n1"].ended() == 5
-    said = one.nodes["n1"].said()  # The guard may still have been starting, and then has its own say before.
-    assert f"{one.place}/data/n1 was removed while in use" in said[-1]
+    said = one.nodes["n1"].said()  # A guard that was still starting writes a line too, before or after the node.
+    assert any(f"{one.place}/data/n1 was removed while in use" in line for line in said), said
 
 
 @pytest.mark.parametrize(("kind", "end"), [("ipc", "client"), ("tcp", "peer")])
