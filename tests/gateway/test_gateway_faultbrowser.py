@@ -133,23 +133,36 @@ def test_write_without_a_quorum_is_explained(site: Site, tab: Tab) -> None:
 def test_double_click_is_one_action_and_buttons_stay(site: Site, tab: Tab, width: int, verb: str) -> None:
     tab.look(width, 844, still=True)
     tab.run(COUNT)
-    node = site.gateway.clusters.await_leader(5).node
+    cluster = site.gateway.clusters
+    node = cluster.await_leader(5).node
+    pid = cluster.status()[node]["pid"]
     click(tab, f'#targets [data-node="{node}"]')
     places = tab.run(PLACES)
     tab.run(f"""window.places = new Set(); new MutationObserver(() => places.add(JSON.stringify({PLACES})))
         .observe(document.body, {{childList: true, subtree: true}})""")
     click(tab, f"#offer-{verb}")
-    tab.until("#offers", "Start")
+    eventually("the process has exited", lambda: cluster.status()[node]["pid"] != pid)
+    if verb == "stop":  # A killed node can be back before the page has offered its start.
+        tab.until("#offers", "Start")
     click(tab, f"#offer-{verb}", times=2)
     assert tab.run("posted") == [verb]
-    if verb == "stop":  # A start is refused while the process still ends.
-        eventually("the node has exited", lambda: not site.gateway.clusters.status()[node]["pid"])
+    if verb == "stop":
         click(tab, "#offer-stop")
+    cluster.await_leader(5)
     tab.until("#offers", "Stop")
     tab.until("#level", "OK")
     assert tab.run("[...places].map((each) => JSON.parse(each))") == [places]
     assert tab.run("document.activeElement.id") == f"offer-{verb}"
     assert all(0 < each["left"] < each["right"] < width for each in places)
+
+
+def test_logs_of_a_wider_window_do_not_widen_the_page(site: Site, tab: Tab) -> None:
+    for _ in range(20):
+        site.client.kv.put("wide", b"")
+    eventually("the logs are wider than a phone", lambda: tab.run("document.getElementById('logs').offsetWidth") > 600)
+    tab.run("window.fetch = () => new Promise(() => {})")  # No answer comes that would fit the new width.
+    tab.look(390, 844, still=True)
+    assert tab.run("document.documentElement.scrollWidth") == 390
 
 
 def test_added_node_can_be_selected(site: Site, tab: Tab) -> None:

@@ -32,6 +32,7 @@ def test_tutorial_by_clicks_in_one_window():
         await_same_as_log_show(cluster, NODES, lambda: boxes(tab))
         lowest = "Math.max(...['.picture', '#logs-part'].map((x) => document.querySelector(x).getBoundingClientRect().bottom))"
         assert tab.run(lowest) <= 768 and tab.run("document.documentElement.scrollWidth") <= 1366
+        assert tab.run("document.getElementById('logs').getBoundingClientRect().right") <= 1366
         click(tab, f'#logs [data-node="{leader}"][data-index="{index}"]')
         assert log_of(cluster, leader)[index]["text"] in tab.until("#entry", "not known to be committed")
 

@@ -178,7 +178,10 @@ def test_blocked_job_is_told_once_and_whole(tab: Tab, cluster: Cluster) -> None:
     command = f"zraft job start --assume-stopped {led.node}"
     tab.look(390, 844, still=True)
     assert f"{command}." not in tab.until("#advice", command) + tab.until("#script", command)
-    eventually("the log is drawn for the new width", lambda: tab.run("document.documentElement.scrollWidth") <= 390)
+    eventually(
+        "the log is drawn for the new width", lambda: tab.run("document.getElementById('logs').offsetWidth") < 390
+    )
+    assert tab.run("document.documentElement.scrollWidth") <= 390
     bottoms = "['advice', 'verdict'].map((id) => document.getElementById(id).getBoundingClientRect().bottom)"
     advice_bottom, header_bottom = tab.run(bottoms)
     assert advice_bottom <= header_bottom
